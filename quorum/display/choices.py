@@ -12,7 +12,10 @@ Name = TypeVar("Name", bound=str)
 
 
 def one_of(known: Collection[Name], name: str, what: str) -> Name:
-    """Return a name if it is known. Raises BookError, with the closest name or else all of them, if it is not."""
+    """Return `name` if it is among `known`. Otherwise raise BookError, with the closest match or else all choices.
+
+    `what` says in that message what the name stands for, such as "voter".
+    """
     if name in known:
         return cast("Name", name)
     close = get_close_matches(name, known, n=1)

@@ -51,7 +51,7 @@ class Bar(progress.Progress):
         self._drawn_at = 0.0
 
     def start(self) -> None:
-        """Start drawing, and guard the output again: rich now prints it above the bar and would parse color codes."""
+        """Start drawing the bar. If control codes in printed text were being escaped, they still are."""
         was_guarded = is_guarded()
         super().start()
         if was_guarded:

@@ -38,7 +38,7 @@ def signed(value: Number, decimals: int = 2) -> str:
 
 
 def percent(value: Number, decimals: int = 2) -> str:
-    """Format a percentage with its sign."""
+    """Format a number that is already in percent, with its sign: 1.5 becomes "+1.50 %"."""
     return NOTHING if value is None else f"{signed(value, decimals)}{NARROW}%"
 
 
@@ -113,7 +113,10 @@ def measured(value: float | None, unit: Unit) -> str:
 
 
 def short_labels(places: Collection[str]) -> list[str]:
-    """Label settings by the last words of their paths, with as many steps as it takes to tell them apart."""
+    """Return a short label for each path of a setting, such as "order pct" for `risk.order_pct`.
+
+    A label has as many of the path's last parts as it takes to tell it from the others.
+    """
 
     def tail(place: str, steps: int) -> str:
         return " ".join(place.split(".")[-steps:]).replace("_", " ")

@@ -19,7 +19,7 @@ _BLANK = frozenset("\u034f\u115f\u1160\u17b4\u17b5\u2800\u3164\uffa0")
 
 
 def guard_output() -> None:
-    """Pass all further text on standard output and standard error through `visible`."""
+    """Escape terminal control codes in all further text on standard output and standard error; see `visible`."""
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if isinstance(stream, TextIOWrapper) and stream.errors == "strict":

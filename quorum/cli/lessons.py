@@ -40,7 +40,7 @@ class History(NamedTuple):
 
 
 def of_run(folder: Path) -> History:
-    """Read a run. Raises ArchiveError if it is none, or did not record its trades."""
+    """Read a run's closed trades and lessons. Raises ArchiveError if the folder has no run, or no trade records."""
     run = open_run(folder)
     book, cases = run.book(), read_cases(run)
     if not cases and not book.lessons.learn:
@@ -54,7 +54,10 @@ def of_run(folder: Path) -> History:
 def of_backtest(
     path: Path, overrides: list[str] | None, archive: str | None, start: str | None, end: str | None
 ) -> History:
-    """Backtest a book that records its trades but learns nothing on the way, and print the run's caveats."""
+    """Backtest a book file, print the run's caveats, and return its closed trades for a search for lessons.
+
+    The backtest records each trade's conditions, but does not review them while it runs.
+    """
     book, span = load_book(path, overrides, archive), parse_span(start, end)
     book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
     with TemporaryDirectory() as folder:
@@ -84,7 +87,7 @@ def print_history(history: History, *, with_rates: bool) -> None:
 
 
 def print_review(book: str, seq: int) -> None:
-    """Print the result of the review that a live book's journal entry `seq` asked for."""
+    """Print the lessons that a live book found in a review of its trades. `seq` is the command's journal entry."""
     from quorum.streams.ops.commands import emitted_at
 
     steps = list(emitted_at(log_of(book), TOPIC_OF[LessonProposed], book, seq))
@@ -97,7 +100,10 @@ def print_review(book: str, seq: int) -> None:
 
 
 def print_search(history: History) -> None:
-    """Search a run's latest trades as its book would. Print each candidate, and those that pass as settings."""
+    """Search a run's latest trades for conditions under which it lost, as a live book's review would.
+
+    Print each candidate lesson with its evidence, and then those that pass as YAML to paste into the book.
+    """
     settings = history.book.lessons
     cases = history.cases[-settings.window_trades :]
     _print_rates(history)

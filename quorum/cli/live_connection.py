@@ -47,16 +47,19 @@ def is_kafka_chosen() -> bool:
 
 
 def log_of(book: str) -> EventLog:
-    """Return the log of a live book: its embedded one if it has one and no cluster is chosen, or else Kafka's."""
+    """Return the event log of a live book: the local one of `quorum paper` if there is one, or else Kafka's.
+
+    If the environment names a Kafka cluster, it is always Kafka's.
+    """
     return live_logs(book)[0]
 
 
 def live_logs(book: str = "") -> list[EventLog]:
-    """Return the logs that may have this book, or any book. There is at least one.
+    """Return the event logs in which to look for a live book, or for all books if `book` is empty; at least one.
 
-    Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if it has
-    Quorum's topics. Raises QuorumError if the only embedded books have other names, or if there is neither one nor a
-    way to Kafka.
+    If the environment names a Kafka cluster, that is the only one. Otherwise they are this user's logs of `quorum
+    paper`, and a broker on this machine if it has Quorum's topics. Raises QuorumError if only paper books of other
+    names exist, or if there is neither a paper book nor a way to Kafka.
     """
     if is_kafka_chosen():
         return [kafka_log()]
@@ -84,7 +87,10 @@ def live_logs(book: str = "") -> list[EventLog]:
 
 
 def watched_logs() -> list[EventLog]:
-    """Return all live logs, then those of unfinished moves, whose books hold positions but run nowhere."""
+    """Return the event logs of all live books, and then those of books whose move to Kafka is unfinished.
+
+    Such a book may hold positions although nothing runs it.
+    """
     from quorum.streams.embedded.log import EmbeddedLog
 
     moving = EmbeddedLog.moving()
@@ -141,9 +147,10 @@ def command_of(verb: str, book: str, operator: str, subject: str = "", /, **fiel
 
 
 def send(event: Command, wait_s: float) -> int:
-    """Send a command, wait for its effect, report the result in one sentence, and return its journal entry.
+    """Send a command to a live book, wait for its effect, print the result, and return its journal `seq`.
 
-    Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if time ran out.
+    Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if `wait_s` seconds
+    were not enough.
     """
     from msgspec.structs import replace
 

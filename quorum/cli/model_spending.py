@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def caps_of(budget: object) -> str:
-    """Return the spending caps of a book or of one model; "" if there are none."""
+    """Describe a budget's limits in USD, as in "1 per hour, 10 per day"; "" if there are none."""
     caps = {span: getattr(budget, f"per_{span}_usd", None) for span in ("call", "hour", "day", "run")}
     return ", ".join(f"{dollars(usd)} per {span}" for span, usd in caps.items() if usd is not None)
 

@@ -56,7 +56,7 @@ SERVE_URL = f"http://127.0.0.1:{SERVE_PORT}"
 
 
 def book_name(name: str) -> str:
-    """Return an argument that can be a book's name. Raises QuorumError for any other, such as a file's."""
+    """Return `name` if it is a valid name for a book. Raises QuorumError for anything else, such as a file's name."""
     if is_path(name):
         raise QuorumError(
             f"{name!r} is not a book's name, which has only a-z, 0-9 and hyphens; `quorum status` lists the names"
@@ -65,7 +65,10 @@ def book_name(name: str) -> str:
 
 
 def is_path(argument: str) -> bool:
-    """Return whether an argument cannot be a book's name. No file in the current folder can hide a live book."""
+    """Return whether an argument is to be read as a path, because it is not a valid name for a book.
+
+    The file system is not consulted, so a file cannot hide a live book of the same name.
+    """
     from quorum.schemas.fields import BOOK_NAME
 
     return not BOOK_NAME.fullmatch(argument)
@@ -87,7 +90,11 @@ def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
 
 
 def pairs(option: str, texts: Iterable[str] | None, example: str, value: str = ".+") -> dict[str, str]:
-    """Parse the NAME=VALUE pairs of a repeated option. Raises QuorumError unless each value matches `value`."""
+    """Parse the NAME=VALUE texts of a repeated option into a dict.
+
+    Raises QuorumError if a name gets two values, or, with `example` as advice, if a value does not match the regular
+    expression `value`.
+    """
     found: dict[str, str] = {}
     for text in texts or ():
         pair = re.fullmatch(f"([^=]+)=({value})", text)

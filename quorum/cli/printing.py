@@ -116,7 +116,10 @@ def confirm(question: str, what: str, *, yes: bool) -> None:
 
 @contextmanager
 def interruptible(left: str = "") -> Iterator[None]:
-    """Answer Ctrl-C with one sentence, which says what is `left`, and its exit code."""
+    """Turn Ctrl-C in the block into the message "interrupted" and an exit with the code `INTERRUPTED`.
+
+    `left` is added to the message, as in "repeat the command to resume".
+    """
     try:
         yield
     except KeyboardInterrupt:

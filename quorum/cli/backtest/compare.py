@@ -113,7 +113,7 @@ def _compare_runs(a: Path, b: Path, heading: str, as_json: bool) -> None:
 
 
 def print_comparison(compared: Comparison) -> None:
-    """Print the settings, the metrics, the first differences and the caveats."""
+    """Print a comparison of two runs: differing settings, metrics, where their logs first differ, and caveats."""
     from quorum.display.formats import MINUS, measured, number
     from quorum.reports.measures.metrics import SHOWN_METRICS
 

@@ -26,7 +26,10 @@ MAX_ROWS = 200_000
 def run_matrix(
     matrix: Path, overrides: list[str] | None, out: Path | None, workers: int | None, ray: str | None, estimate: bool
 ) -> None:
-    """Run a matrix and print its ranking, or only estimate its size and cost. Exits 1 if rows failed."""
+    """Run the experiment in a matrix file and print its ranking, or with `estimate` only its size and cost.
+
+    Exits with code 1 if a backtest failed.
+    """
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")
     plan = load_plan(matrix, overrides)

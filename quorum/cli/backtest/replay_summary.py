@@ -58,7 +58,7 @@ def print_result(summary: Summary | Unlogged, settings: Settings, as_json: bool,
 
 
 def completed(book: Book, settings: Settings) -> Summary | Unlogged:
-    """Replay a book for another command, with a progress bar. Exits if Ctrl-C interrupted it."""
+    """Run a backtest with a progress bar, and return its summary without printing it. Exits after Ctrl-C."""
     summary = run_with_progress(Run(book, settings))
     if summary.interrupted:
         raise typer.Exit(INTERRUPTED)

@@ -44,7 +44,11 @@ class Original(NamedTuple):
 
 @contextmanager
 def open_original(source: str, book: str, archive: str | None) -> Iterator[Original]:
-    """Yield a run, or the backtest of a session in a lake. Beside real fills, the effect of a change would not show."""
+    """Yield the baseline of a what-if: the run in `source` or, for a lake, a temporary backtest of its live session.
+
+    A live session is not used directly, because its real fills would hide the effect of the change. `book` chooses
+    among the books of a lake.
+    """
     with open_source(source, book, measured=False) as (folder, session):
         if session is None:
             yield Original(folder, str(folder), place_of(archive) if archive else None)

@@ -20,7 +20,11 @@ from quorum.storage.rundir import BOOK, open_run
 def answer(
     book: str, since: int | None, at: int | None, archive: str | None, overrides: list[str] | None, *, each: bool
 ) -> WhyNot:
-    """Explain a run's folder, a BOOK.yaml or the live book of this name. Raises QuorumError."""
+    """Explain why a book did not trade at the time `at`, and which trades it missed from `since` on. Both are in ns.
+
+    `book` is a run's folder, a live book's name, or a BOOK.yaml, which is backtested first. `each` lists every missed
+    trade, and not just the nearest miss for each reason. Raises QuorumError.
+    """
     path = Path(book)
     is_run = (path / BOOK).is_file()
     is_file = bool(path.suffix) and not path.is_dir()

@@ -10,7 +10,10 @@ from quorum.runtime.bundled import bundled_files
 
 
 def write_bundled(folder: Path) -> None:
-    """Write the missing files of a folder named `examples` or `docs`, and name those that differ from the originals."""
+    """Copy the examples or the documentation that come with Quorum into `folder`, named `examples` or `docs`.
+
+    Existing files are kept, with a remark if they differ from the originals.
+    """
     files, written = bundled_files(folder.name), 0
     for name, original in files.items():
         target, content = folder.parent / name, original.read_bytes()

@@ -37,7 +37,7 @@ Line = tuple[str, str]
 
 
 class Request(NamedTuple):
-    """The command's options, as they were typed."""
+    """The options of `quorum new --ticker`, as they were typed. `called` is the value of `--name`."""
 
     ticker: str
     called: str
@@ -48,7 +48,10 @@ class Request(NamedTuple):
 
 
 def write_ticker_book(file: Path, name: str, request: Request, *, force: bool) -> None:
-    """Download into archives/NAME beside the file, and write the book. Raises QuorumError, and then writes no book."""
+    """Download a ticker's prices, news and statements into `archives/NAME` beside `file`, and write a book for it.
+
+    Raises QuorumError, and then writes no book.
+    """
     check_new_book(file, force=force)
     ticker, span = parse_ticker(request.ticker), _span(request.start, request.end)
     settings: dict[str, Any] = {

@@ -34,7 +34,7 @@ HEADINGS = {
 
 
 def stated_values(options: list[str] | None) -> dict[str, str]:
-    """Return the values of `--define` by the name of their fact. Raises ArchiveError."""
+    """Parse the options of `--define`, such as `currency=JPY`, into a dict. Raises ArchiveError if one has no `=`."""
     parts = [each.partition("=") for each in options or ()]
     for name, sign, _ in parts:
         if not sign:
@@ -43,7 +43,7 @@ def stated_values(options: list[str] | None) -> dict[str, str]:
 
 
 def print_definitions(definitions: Mapping[str, Facts]) -> None:
-    """Print what each instrument is taken to be."""
+    """Print each instrument's definition, such as its currency and exchange, and how to correct it."""
     from quorum.connectors.external_data import printable
 
     if len(definitions) > MAX_IN_FULL:

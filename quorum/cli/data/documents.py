@@ -17,9 +17,10 @@ LIBRARY = "documents.sqlite"
 
 
 def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], model: str | None, *, dry: bool) -> None:
-    """Read all files, and then add their documents to the library in a folder. Raises QuorumError.
+    """Import documents, such as filings, into the searchable library in the folder `into`. Raises QuorumError.
 
-    `stated` is the time, the key and the source of the documents that have none.
+    `stated` has the default publication time, subject key and source, for documents that state none. `model` is the
+    embedding model. With `dry`, only the counts and the cost are printed.
     """
     found = (file for path in paths for file in (sorted(path.rglob("[!.]*")) if path.is_dir() else [path]))
     read = [each for file in found if not file.is_dir() for each in read_documents(file, Stated(*stated))]

@@ -23,7 +23,10 @@ CELL_CHARS = 120
 
 
 def write(answer: Answer, form: Literal["table", "csv", "json", "parquet"], out: Path | None, limit: int) -> None:
-    """Write all rows, or the first `limit` rows of a table. Raises ArchiveError if the output cannot be written."""
+    """Write a SQL query's result to the file `out`, or else to standard output. Raises ArchiveError if that fails.
+
+    `limit` caps the rows of the format `table` only.
+    """
     try:
         if out is None:
             _FORMS[form](answer, data_output(), limit)

@@ -279,7 +279,8 @@ def rename(
 def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], lost: Container[str] = ()) -> list[Book]:
     """Print what applying the books would change, and return those that are new or changed.
 
-    `lost` names those that were recovered. Sends nothing. Raises BookError if one of them cannot be applied.
+    `lost` names the books whose settings were lost from the topic `books` and recovered from their journals. Nothing is
+    sent. Raises BookError if a book cannot be applied.
     """
     from quorum.reports.state import MONEY_WORDS, kind_of_money
     from quorum.streams.embedded.log import EmbeddedLog
@@ -307,7 +308,10 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
 
 
 def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -> list[Book]:
-    """Do what `changes_of` does, and print where the books will still differ from their files."""
+    """Print what the edits to books' files would change, and return the books that are new or changed.
+
+    Settings that were changed while a book ran are kept, and are listed as differing from its file. Nothing is sent.
+    """
     from quorum.agents.common.changes import differences
 
     lost = {start.book.name for start in starts if start.is_recovered}

@@ -281,8 +281,9 @@ def learn(
     A lesson is a filter that rejects entries under certain conditions, such as short entries on Sundays. It is found in
     the earlier trades and tested on the later trades. See docs/explanation/lessons.md.
 
-    A live book with `lessons.learn: true` reviews its trades at once. Its lessons wait for `quorum control approve`,
-    unless it sets `lessons.trust`. The exit codes are those of `quorum control pause`.
+    Given a live book's name, the command makes that book review its trades now. The book needs `lessons.learn: true`,
+    or it refuses. New lessons wait for `quorum control approve`, unless the book sets `lessons.trust`. The exit codes
+    are those of `quorum control pause`.
 
     For a BOOK.yaml, which is backtested first, or for a finished run, the lessons are printed as settings that you can
     paste into the book. That needs no Kafka and changes nothing.

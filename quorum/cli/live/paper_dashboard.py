@@ -52,7 +52,7 @@ MAX_LINES = 200
 
 
 class Terminal:
-    """A context manager that shows the book between its start and its end. One thread calls `show`."""
+    """The terminal dashboard of `quorum paper`, as a context manager. Only one thread may call `show`."""
 
     def __init__(self, seq: int = 0, on_status: Callable[[BookStatus], None] = lambda _: None) -> None:
         """Print the events after journal entry `seq`. `on_status` gets each status before anything is printed."""

@@ -48,7 +48,11 @@ _DERIVED_ID = re.compile(r"[0-9a-f]{1,32}")
 def answer(
     answers: Mapping[str, str], book: str, begins: str, kind: str | None, operator: str, reason: str
 ) -> control.Command:
-    """Return the command for the item that `begins` names. Raises QuorumError unless exactly one fits."""
+    """Build the command that approves or declines the waiting trade, text or lesson whose ID starts with `begins`.
+
+    `answers` maps each kind of item to the command's verb, and `kind` restricts the search to one kind. Raises
+    QuorumError unless exactly one item fits.
+    """
     if not begins:
         raise QuorumError(f"the ID is empty; `quorum control pending {book}` lists the IDs")
     if kind == "request":  # it may be older than the records that are searched, and the desk refuses an unknown one
@@ -82,9 +86,10 @@ def _candidates(view: BookView, begins: str, kinds: Collection[str]) -> dict[str
 
 
 def chosen(ids: Mapping[str, Sequence[str]], begins: str, book: str) -> tuple[str, str]:
-    """Return the kind and the ID of the only item that starts with `begins`. Raises QuorumError if none or several do.
+    """Return the kind, such as "trade", and the full ID of the only waiting item whose ID starts with `begins`.
 
-    Within a kind, an equal ID hides longer ones.
+    `ids` has the IDs by kind. Within a kind, an exact match wins over longer IDs. Raises QuorumError if no item fits,
+    or several do.
     """
     found = [
         (kind, each)
@@ -153,7 +158,10 @@ def _undecided_texts(folder: Path) -> list[NewsFlagged]:
 
 
 def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -> None:
-    """Print what waits in a live book or in the run at a path, oldest first within each kind."""
+    """Print the trades, texts and lessons that wait for a person's approval, oldest first within each kind.
+
+    `book` is a live book's name or, with `is_run`, a run's folder.
+    """
     kinds = [kind] if kind else list(APPROVALS)
     if is_run:
         trades, texts = [], _undecided_texts(Path(book)) if "text" in kinds else []

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class AccountOptions(NamedTuple):
-    """What the operator said about the account."""
+    """The command-line options for trading a real account: `--venue`, `--url`, `--confirm` and `--cannot-withdraw`."""
 
     venue: str
     url: str
@@ -52,7 +52,10 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
 
 
 def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
-    """Return an account's keys. Raises QuorumError if real money is at stake and the book's name was not typed."""
+    """Return a venue account's API keys, once the user has confirmed real-money trading by typing the book's name.
+
+    A testnet needs no confirmation. Raises QuorumError if the name is missing or wrong.
+    """
     from quorum.connectors.venues.credentials import credentials_of
 
     typed, account = options.confirm, book.accounts[options.venue]

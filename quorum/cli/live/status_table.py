@@ -47,7 +47,7 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
 
 
 def style_of(status: BookStatus) -> str:
-    """Return the style of a book's state and of its reason."""
+    """Return the terminal color for a book's state, such as green if it is running and bold red for a problem."""
     calm = {"running": "green", "market closed": "", "retired": "", "paused": "yellow"}
     return "bold red" if status.is_alarming else calm.get(status.state, "bold red")
 

@@ -117,7 +117,10 @@ def data(
 
 
 def parse_takes(takes: Sequence[str] | None) -> dict[Kind, int]:
-    """Return the limits of `--take` by kind. Raises QuorumError if one is invalid."""
+    """Parse the options of `--take`, such as `outcome=600`, into the maximum number of examples of each kind.
+
+    Raises QuorumError if one is invalid.
+    """
     from quorum.research.learning.data.examples import KINDS
 
     found = pairs("--take", takes, "KIND=N, such as outcome=600", r"\d+")
@@ -147,7 +150,10 @@ def evaluate(
 def evaluate_and_print(
     folders: Sequence[Path], data: Path, most: Mapping[Kind, int], *, as_json: bool = False
 ) -> Evaluation:
-    """Measure the first model beside the others, with a progress bar."""
+    """Score the trained models in `folders` on the test examples in `data`, and print and return the scores.
+
+    `most` limits the number of examples of each kind. The scores are also saved in the first model's folder.
+    """
     from quorum.display.console import counted_progress
     from quorum.research.learning.evaluation.evaluate import evaluate as measure
 
@@ -287,7 +293,10 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
 
 
 def train_and_print(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> bool:
-    """Train a model with a progress bar. Return whether it has a card."""
+    """Train a LoRA adapter on the model `base`, and print the progress and where the result is.
+
+    Return whether a GGUF file and a model card were written, which not every base model allows.
+    """
     from quorum.display.console import Bar
     from quorum.research.learning.lora.loop import Progress
     from quorum.research.learning.lora.serving import MERGED

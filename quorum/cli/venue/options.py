@@ -37,7 +37,10 @@ CannotWithdraw = Annotated[
 
 
 def chosen(book: Book, venue: str) -> str:
-    """Return the venue that was named, or the book's only one. Raises BookError."""
+    """Return the venue whose account to open: `venue`, or the book's only one if that is empty.
+
+    Raises BookError if the book has no such account, or if only the user's own executor can open it.
+    """
     if not book.accounts:
         raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/guides/venues.md")
     if not venue and len(book.accounts) == 1:

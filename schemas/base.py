@@ -67,7 +67,10 @@ class Event(Record, frozen=True, kw_only=True, tag_field="type", tag=True):
     """Schema version of this event type. It is omitted from the JSON while it is 1."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Return a field that is within its bounds but invalid in this event, and why; None if there is none."""
+        """Return (field name, reason) if the event breaks a rule of its type, such as a bid above the ask; else None.
+
+        Each field's own bounds are checked elsewhere. Subclasses override this method, which here finds nothing.
+        """
         return None
 
 
@@ -99,26 +102,34 @@ def derived_event(
     at: int,
     **fields: Any,  # noqa: ANN401
 ) -> E:
-    """Return a book's event with a derived id, see `derived_id`. `at` is when it happened and was observed, in ns."""
+    """Build an event of the class `kind`, with an id that is the same in every replay.
+
+    The id is a hash of `origin` (the id of the event that led to it), `author` (the component that emits it) and
+    `index` (its number among that component's responses). `at` is when it happened and was observed, in ns.
+    """
     envelope = {"key": book, "book": book} | fields
     return kind(id=derived_id(origin, author, index), occurred_at=at, observed_at=at, **envelope)
 
 
 def market_id(key: str, kind: str, number: int) -> str:
-    """Return the id of a market event: instrument, kind (`bar60`, `trade`, `quote`) and the source's number for it.
+    """Return the id of a market event as `KEY/KIND/NUMBER`, such as `BTC/USD@binance/trade/42`.
 
-    The number is the exchange's trade or update id; for a bar, its opening time in ns.
+    `key` is the instrument, and `kind` is `trade`, `quote`, or `bar` with the bar's length in seconds. `number` is the
+    exchange's trade or update id; for a bar, its opening time in ns.
     """
     return f"{key}/{kind}/{number}"
 
 
 def base_of(instrument: str) -> str:
-    """Return the key of texts about an instrument: `BTC` for `BTC/USD@binance`, `SPY` for `SPY@lean`."""
+    """Return an instrument's base symbol: `BTC` for `BTC/USD@binance`, `SPY` for `SPY@lean`."""
     return instrument.partition("@")[0].partition("/")[0]
 
 
 def text_keys_of(instrument: str) -> tuple[str, ...]:
-    """Return all keys of texts about an instrument: its id, its base, and `7203` for `7203.T@yahoo`."""
+    """Return the names by which the `key` of a news item or a tweet may refer to an instrument.
+
+    They are its id, its base symbol, and that symbol without an exchange code: `7203.T@yahoo`, `7203.T` and `7203`.
+    """
     base = base_of(instrument)
     found = _WITH_EXCHANGE.fullmatch(base)
     return (instrument, base, found[1] or found[2]) if found else (instrument, base)

@@ -161,7 +161,7 @@ class Catalogue:
 
 
 def encode_lines(events: Sequence[msgspec.Struct]) -> bytes:
-    """Return the canonical bytes of several events, each followed by a line break. A third cheaper than one by one."""
+    """Encode events as canonical JSON, one per line. This is faster than encoding them one by one."""
     return _encoder.encode_lines(events)
 
 

@@ -44,7 +44,10 @@ def currency_of(instrument: str) -> str:
 
 
 def is_coin(instrument: str) -> bool:
-    """Return whether an instrument's name shows that it is a coin: it is a major one, or is quoted in one."""
+    """Return whether an instrument is a cryptocurrency, judged by its name.
+
+    That is so if its base is a major coin, or if it is quoted in a major coin or a dollar stablecoin.
+    """
     return base_of(instrument).removesuffix("USD") in _COINS or currency_of(instrument) in _COINS | DOLLARS - {"USD"}
 
 
@@ -76,7 +79,7 @@ def may_be_negative(instrument: str) -> bool:
 
 
 class Leg(NamedTuple):
-    """A pair whose price converts a currency."""
+    """One step of a currency conversion: the currency pair whose price is used, and whether to multiply or divide."""
 
     place: int
     """Index of the instrument."""

@@ -60,7 +60,7 @@ class ArchiveError(QuorumError):
 
 
 class StoreError(QuorumError):
-    """An object store cannot be reached or refuses a request. The message names the place, but no secret."""
+    """An object store cannot be reached or refuses a request. The message names the location, but no secret."""
 
 
 class FeedError(QuorumError):
@@ -73,7 +73,7 @@ class FeedError(QuorumError):
 
 
 class UnreachableError(FeedError):
-    """An exchange does not give a book its markets or history. The message names it."""
+    """A request to an exchange for its list of markets or its price history failed. The message names the exchange."""
 
     def __init__(self, message: str, feed: str, retry_after_s: float = 0.0) -> None:
         """Create the error. `feed` is the name of the feed that has asked."""
@@ -82,7 +82,7 @@ class UnreachableError(FeedError):
 
 
 class DeniedError(UnreachableError):
-    """That is no outage: the exchange refuses the key, the country or the request."""
+    """An exchange refuses the API key, the user's country or the request. Unlike an outage, waiting will not help."""
 
 
 class ProxyError(QuorumError):
@@ -90,7 +90,10 @@ class ProxyError(QuorumError):
 
 
 class SecretError(QuorumError):
-    """A key is missing or may not be sent where a file says. The message names its variable, never its value."""
+    """An API key is missing, or may not be sent to the configured host.
+
+    The message names the key's environment variable, never its value.
+    """
 
 
 class VenueError(QuorumError):
@@ -114,7 +117,7 @@ class UnreadableError(VenueError):
 
 
 class UnreadableOutageError(UnreadableError, OutageError):
-    """That answer is a web page or an unknown error code, as during maintenance."""
+    """A venue answered with a web page or an unknown error code, as during maintenance. A later retry may work."""
 
 
 class QueryError(QuorumError):
@@ -132,7 +135,7 @@ class NotFoundError(QuorumError):
 
 
 class LogError(QuorumError):
-    """A live book's log cannot be read or written. The message names its place."""
+    """A live book's event log cannot be read or written. The message names the log's location."""
 
     exit_code = 3
 
@@ -142,7 +145,7 @@ class KafkaError(LogError):
 
 
 class BlockedError(KafkaError):
-    """A partition has records and delivers none, although the broker answers."""
+    """A Kafka partition has unread records but delivers none of them, although the broker is reachable."""
 
 
 class RecreatedError(KafkaError):
@@ -154,7 +157,10 @@ class UnconfirmedError(KafkaError):
 
 
 class StoppedError(QuorumError):
-    """An agent raised an exception. The error names the agent, the event and the journal position."""
+    """A book has stopped, because one of its components (`agent`) could not process a journal entry.
+
+    The error names the component, the event, its position in the journal and the reason.
+    """
 
     exit_code = 4
 
@@ -177,7 +183,7 @@ class DivergedError(QuorumError):
 
 
 class FileAccess:
-    """A block in which a file is read or written. An OSError becomes one sentence that names the file."""
+    """A context manager that turns an OSError into an error that names the file, by default an ArchiveError."""
 
     def __init__(self, place: object, done: Literal["read", "written"], kind: type[QuorumError] = ArchiveError) -> None:
         self._failure, self._kind = f"{place}: cannot be {done}", kind

@@ -81,7 +81,7 @@ def object_schema(description: str, properties: Schema, required: list[str]) -> 
 
 
 def given(**keywords: object) -> Schema:
-    """Return the keywords that have a value."""
+    """Return the keyword arguments as a dict, without those that are None."""
     return {name: value for name, value in keywords.items() if value is not None}
 
 

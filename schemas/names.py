@@ -25,7 +25,11 @@ def without_legal_form(name: str) -> str:
 
 
 def names_of(instrument: str, name: str = "") -> list[str]:
-    """Return an instrument's well-known spellings, and its `name` without the legal form, in lower case."""
+    """Return the lower-case names by which a text may mention an instrument, such as `btc`, `xbt` and `bitcoin`.
+
+    They are the company's `name` without a legal form such as `Inc.`, and the aliases in a built-in list of well-known
+    instruments. The result may be empty.
+    """
     ticker = base_of(instrument).lower()
     stem = ticker.partition("-")[0].removesuffix("usdt").removesuffix("usd") or ticker
     known = [word for group in SPELLINGS if stem in group for word in group]

@@ -14,12 +14,15 @@ _NAME = re.compile(rf"(.+)_({QUARTERLY}|{ANNUAL}|ttm|[0-9]+_months)")
 
 
 def period_of(days: int) -> str:
-    """Return the label of a period of so many days."""
+    """Return the label of a financial reporting period of this length: `quarterly`, `annual` or `N_months`."""
     usual = (label for label, (least, most) in USUAL_DAYS.items() if least <= days <= most)
     return next(usual, f"{round(days * 12 / 365)}_months")
 
 
 def split_period(name: str) -> tuple[str, str]:
-    """Return the figure and the period in a series' name. The period is empty if the name has none."""
+    """Split a series' name into the financial figure and its reporting period, which is empty if there is none.
+
+    For example, `revenue_quarterly` gives `("revenue", "quarterly")`.
+    """
     found = _NAME.fullmatch(name)
     return (found[1], found[2]) if found else (name, "")

@@ -114,7 +114,7 @@ class Prompt(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def digest(self) -> str:
-        """Digest of the text and of what the prompt shows."""
+        """A hash of the prompt's `text` and `shows`, as 12 hex digits."""
         return digest_of(self.shows, self.text)
 
     @property
@@ -128,7 +128,7 @@ class Prompt(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Slot(NamedTuple):
-    """A placeholder for a value in a question."""
+    """A `{{...}}` placeholder in a custom prompt, such as `{{candles}}`, with its name and its format."""
 
     name: str
     format: str
@@ -166,7 +166,7 @@ def parts_of(text: str) -> tuple[str, str]:
 
 
 def slot_of(match: re.Match[str]) -> Slot:
-    """Return the slot for a match of `SLOT`, with its format or the default."""
+    """Parse a `{{...}}` placeholder that the pattern `SLOT` has matched. A missing format gets its default."""
     name, columns = match[1], match[2]
     if "(" in name:
         return Slot(match[0][2:-2].strip(), "")
@@ -178,14 +178,14 @@ def slot_of(match: re.Match[str]) -> Slot:
 
 
 def digest_of(shows: Collection[str], text: str) -> str:
-    """Return the digest of a prompt's text and of what it shows, as 12 hex digits."""
+    """Return a prompt's hash, as 12 hex digits. `shows` names the data that it includes: `price`, `texts` or both."""
     return sha256(" ".join([*sorted(shows), text]).encode()).hexdigest()[:DIGEST_CHARS]
 
 
 def wrong_with(shows: Collection[str], text: str) -> Iterator[str]:
-    """Yield the errors in a prompt that shows these parts (`price`, `texts`).
+    """Yield the errors in a custom prompt's text, each as the end of a sentence, such as "has no instruction: ...".
 
-    Each completes a sentence about the prompt.
+    `shows` names the data that the prompt includes: `price`, `texts` or both.
     """
     instruction, question = parts_of(text)
     unprintable = _UNPRINTABLE.search(text)

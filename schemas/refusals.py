@@ -26,14 +26,19 @@ value."""
 
 
 def reason_class(reason: str) -> str:
-    """Return the class of a refusal. The set of classes is fixed, so no outside text can become a metric label."""
+    """Return the category, such as `duplicate`, `stale` or `invalid`, of the message with which a record was refused.
+
+    The categories are fixed, so no outside text can become a metric label.
+    """
     return next((name for name, pattern in REASONS if pattern.search(reason)), "invalid")
 
 
 def distinct_letters(events: Iterable[Event]) -> Iterator[RecordRefused]:
-    """Yield the first dead letter of each refusal. Several sequencers may write one, and again after a crash.
+    """Yield the dead letters (`RecordRefused`) among `events`, without duplicates.
 
-    Ids do not tell: a reason can contain an age, and a recreated topic has other records at the same positions.
+    Several sequencers may report the same refusal, and may do so again after a crash. Duplicates have the same
+    position, category of reason and payload. Ids cannot be used for this: a reason can contain an age, and a recreated
+    topic has other records at the same positions.
     """
     seen: set[tuple[str, str, bytes]] = set()
     for letter in (each for each in events if isinstance(each, RecordRefused)):

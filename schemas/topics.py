@@ -436,7 +436,10 @@ EVENT_TYPES: tuple[type[Event], ...] = tuple(TOPICS_OF)
 
 
 def topic_for(event: Event) -> str:
-    """Return the topic to publish an event on. Targets that name no journal entry are another program's."""
+    """Return the Kafka topic on which to publish an event, which follows from its type.
+
+    The exception is a `TargetsStated` without `saw`: it comes from an outside program, and goes to `external-targets`.
+    """
     return EXTERNAL_TARGETS if type(event) is targets.TargetsStated and not event.saw else TOPIC_OF[type(event)]
 
 

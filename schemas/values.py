@@ -52,7 +52,10 @@ Known = Literal["nothing", "types", "printable"]
 
 @cache
 def record_test(kind: type[msgspec.Struct], known: Known = "nothing") -> Test:
-    """Return the check for the fields of a record type."""
+    """Return a function that validates the fields of a record of the class `kind`, and returns a `Fault` or None.
+
+    `known` says which checks can be skipped because decoding has made them; see `Known`.
+    """
     return _fields_test(struct_of(kind), known)
 
 

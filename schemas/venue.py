@@ -77,7 +77,11 @@ class Market(Record, frozen=True, kw_only=True):
         return self.has_harmless_stops or self.has_fence
 
     def objection(self, placements: Sequence[Placement]) -> str:
-        """Return why an order, or the two of an OCO pair, cannot be sent as they are; empty if they can."""
+        """Return why the venue would refuse an order, or an OCO pair of orders; an empty string if no reason is found.
+
+        The lot size, the tick size and the order type are checked, and that both orders of a pair have the same side
+        and quantity.
+        """
         for placement in placements:
             if placement.quantity % self.lot_size:
                 return f"the quantity {placement.quantity:f} is not a multiple of the lot size {self.lot_size:f}"
@@ -123,7 +127,7 @@ class Placement(Record, frozen=True, kw_only=True):
 
     @property
     def attached(self) -> Placement:
-        """The stop of an entry that has a `stop_id`."""
+        """The stop-loss order that is sent together with this entry. It is meaningful only if `stop_id` is set."""
         return Placement(
             id=self.stop_id,
             instrument=self.instrument,
@@ -159,7 +163,7 @@ class OrderReport(Record, frozen=True, kw_only=True):
 
 
 class Refusal(Record, frozen=True, kw_only=True):
-    """The venue has certainly not carried out a request."""
+    """The result of a request that the venue has definitely not carried out, with the reason. A timeout is not one."""
 
     kind: Literal["duplicate", "would_trigger", "would_take", "funds", "forbidden", "busy", "late", "invalid"]
     """`busy`: rate limit, maintenance or clock skew; it may be repeated. `late`: not sent, because of `send_by`.
@@ -219,7 +223,7 @@ class Quote(Record, frozen=True, kw_only=True):
 
 
 class Access(Record, frozen=True, kw_only=True):
-    """What a key may do; null where the venue does not say."""
+    """An API key's permissions at a venue, and any problems with the account; None where the venue does not say."""
 
     can_trade: bool | None
     can_withdraw: bool | None

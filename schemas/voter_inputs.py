@@ -44,9 +44,9 @@ def is_given(name: str, inputs: Collection[Input]) -> bool:
 
 @lru_cache(128)
 def prompt_for(text: str, role: str, inputs: tuple[Input, ...]) -> str:
-    """Return a prompt's text with a voter's role, and without the slots that its inputs do not cover.
+    """Tailor a prompt's text to one voter: add its `role`, and hide the data that its `inputs` do not include.
 
-    A line that has only such slots is dropped with its words.
+    A hidden placeholder reads "not shown". A line in which all placeholders are hidden is dropped.
     """
     instruction, question = parts_of(text)
     paragraphs = [instruction]

@@ -27,7 +27,10 @@ STEADY_S = 6 * DAY_S
 
 @cache
 def zone_of(name: str) -> ZoneInfo:
-    """Return a zone. Raise ValueError if there is no such zone, and QuorumError if another edition is installed."""
+    """Return the IANA time zone with this name, such as `America/New_York`, from the package `tzdata`.
+
+    Raises ValueError for an unknown name, and QuorumError if `tzdata` is not the version that Quorum requires.
+    """
     if IANA_VERSION != EDITION:
         raise QuorumError(f"tzdata has the time zones of {IANA_VERSION}, but {EDITION} are needed; reinstall Quorum")
     if name not in (get_data("tzdata", "zones") or b"").decode().split():
@@ -50,7 +53,10 @@ def day_of(date: str) -> int:
 
 @cache
 def transitions(zone: str) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """Return the Unix times from 0 on at which a zone's offset from UTC changes, and the offsets from then on, in s."""
+    """Return a time zone's UTC offsets as (start times, offsets), both in seconds.
+
+    The first start is Unix time 0, and each later one is a change of the offset, as for daylight saving.
+    """
     rules = zone_of(zone)
 
     def offset_at(time: int) -> int:

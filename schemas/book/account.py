@@ -37,7 +37,7 @@ class IbContract(Section, frozen=True, kw_only=True):
 
     @property
     def arguments(self) -> dict[str, Any]:
-        """The contract under the names of IB's API."""
+        """The contract's details under the field names of Interactive Brokers' API, such as `secType` and `conId`."""
         types = {"future": "FUT", "stock": "STK", "option": "OPT", "future_option": "FOP", "cfd": "CFD"}
         return {
             "secType": types[self.type],
@@ -93,7 +93,7 @@ class Account(Section, frozen=True, kw_only=True):
 
     @property
     def uses_auctions(self) -> bool:
-        """Whether orders go to the auctions of a venue that has them."""
+        """Whether trades at the open or the close use the exchange's auctions. The default is yes, except at Alpaca."""
         return self.exchange != "alpaca" if self.auctions is None else self.auctions
 
     def tightened(self, other: Account) -> Account:

@@ -227,7 +227,7 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
 
     @property
     def learns(self) -> bool:
-        """Return whether votes depend on measured outcomes."""
+        """Whether the voters' past accuracy is used to weight their votes or to calibrate their confidence."""
         return self.weights == "accuracy" or self.calibrate
 
 
@@ -268,7 +268,7 @@ class StrategySettings(Section, frozen=True, kw_only=True):
 
     @property
     def is_hosted(self) -> bool:
-        """Whether Quorum runs the strategy."""
+        """Whether the strategy is a built-in rule or a Python file that Quorum runs, not a vote or another program."""
         return self.rule not in ("none", "portfolio_vote", "external")
 
     @property
@@ -399,7 +399,7 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def has_portfolio(self) -> bool:
-        """Whether the book's strategy states weights: a `@portfolio`, or a vote on them."""
+        """Whether the book trades towards portfolio weights, from a `@portfolio` function or from the models' vote."""
         return self.strategy.rule.has_portfolio if isinstance(self.strategy.rule, Code) else self.votes_on_weights
 
     @property
@@ -423,9 +423,10 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def conversions(self) -> dict[str, tuple[Leg, ...]]:
-        """The pairs that convert each foreign currency of the instruments; none if the book lacks them.
+        """For each foreign currency of the instruments, the one or two currency pairs that convert it to the book's.
 
-        A pair that is listed only for its prices comes first. A future gives no rate, because it expires.
+        The tuple is empty if the book lists no such pairs. A pair that is listed only for its prices is preferred to
+        one that is traded. Futures are never used, because they expire.
         """
         home = money_of(self.currency)
         foreign = sorted({each.quoted_in for each in self.instruments} - {"", home})
@@ -435,12 +436,16 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def keeps_trades(self) -> bool:
-        """Whether a decision depends on the book's closed trades."""
+        """Whether the book remembers its closed trades, for Kelly sizing or the filters `rag` and `lessons`."""
         return self.risk.sizing == "kelly" or self.rag is not None or self.lessons.is_on
 
     @property
     def questions_depend_on_trades(self) -> bool:
-        """Whether a question depends on earlier answers, limits and fills, so that it cannot be found in advance."""
+        """Whether the questions to the models depend on the book's earlier trades or votes.
+
+        That is so if prompts show the account, past votes or similar trades, or if a lack of similar trades can skip a
+        question. The questions then cannot be listed without running the book.
+        """
         recalls = bool(self.rag and self.rag.show_to_models) or self.spares_questions
         return recalls or self.shows("account") or self.shows("votes")
 
@@ -478,7 +483,7 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def retrieves(self) -> bool:
-        """Whether questions wait for passages from documents."""
+        """Whether the book searches its document library for passages to quote in each question to the models."""
         return bool(self.documents and self.documents.passages) and self.shows("documents")
 
     def shows(self, name: str) -> bool:
@@ -499,7 +504,7 @@ class Book(Section, frozen=True, kw_only=True):
         return 100 / max(len(leads), 1)
 
     def basket_s(self, venue: str) -> int:
-        """Return how many seconds an executor takes to enter all of a venue's instruments at once."""
+        """Return the seconds to allow for sending an entry and its stop in every traded instrument of one venue."""
         return ENTRY_S * [venue_of(each.id) for each in self.instruments if each.traded].count(venue)
 
     def is_current(self, future: Instrument, now: int) -> bool:
@@ -514,7 +519,7 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def asked(self) -> tuple[str, ...]:
-        """Names of the models to ask, the screen first and the candidates last."""
+        """Names of all models that the book asks: the screening model, if any, the voters, and the models on trial."""
         names = self.analysts.screen, *self.analysts.models, *(each.model for each in self.rollout.candidates)
         return tuple(dict.fromkeys(filter(None, names)))
 
@@ -531,7 +536,7 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def asks_outside(self) -> bool:
-        """Whether the book asks a hosted, local or Python model."""
+        """Whether the book asks any model whose answers must be recorded for replay, such as a hosted or Python one."""
         return any(self.models[name].is_outside for name in self.asked)
 
     @property
@@ -558,7 +563,7 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def hosted_code(self) -> list[Code]:
-        """The files that the strategy's host runs: the strategy and the risk file, but no voter."""
+        """The user's Python files that the strategy worker runs: the strategy and the risk checks, but no voters."""
         return [code for code in (self.strategy.code, self.risk.code) if code]
 
 

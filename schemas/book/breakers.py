@@ -23,7 +23,7 @@ EFFECTS: dict[BreakerAction, str] = {
 
 
 class BreakerRow(NamedTuple):
-    """A breaker that a book turns on by setting its limit. The book may choose another action and reset."""
+    """The definition of one type of circuit breaker: its name, unit and scope, and its default action and reset."""
 
     name: Breaker
     unit: str
@@ -103,7 +103,10 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         return self.actions.get(breaker, BREAKERS[breaker].action) if breaker in BREAKERS else "stop"
 
     def reset(self, breaker: Breaker) -> Reset | None:
-        """Return how a breaker resets; None if it is not in the table."""
+        """Return what ends a tripped breaker: `operator`, `day_end` or `cooldown`.
+
+        Return None for a breaker that has no configurable limit, and so is not in `BREAKERS`.
+        """
         return self.resets.get(breaker, BREAKERS[breaker].reset) if breaker in BREAKERS else None
 
     def contradictions(self) -> Iterator[tuple[str, str]]:
@@ -127,6 +130,9 @@ BREAKERS: dict[Breaker, BreakerRow] = {
 
 
 def measured(trip: BreakerTripped) -> str:
-    """Return words such as " at 5.2 % (limit 5 %)"; none if the breaker has no limit, or is open for another reason."""
+    """Return a tripped breaker's value and limit for a message, such as " at 5.2 % (limit 5 %)".
+
+    Return an empty string if the breaker has no limit, or if the event gives a `reason` of its own.
+    """
     row = None if trip.reason else BREAKERS.get(trip.rule)
     return f" at {round(trip.value, 2):g}{row.unit} (limit {trip.limit:g}{row.unit})" if row else ""

@@ -17,7 +17,10 @@ _MARKS_WEIGHTS = re.compile(r"^@(quorum\.)?(portfolio\b|columns\((.|\n\s)*\bweig
 
 
 class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The text of a Python file. In a BOOK.yaml, a path relative to the book stands in its place."""
+    """A Python file that is embedded in a book's settings, with its name, source code and SHA-256.
+
+    In a book's YAML file, you write the file's path instead, relative to the YAML file.
+    """
 
     file: Name
     """Name of the file, without its folder."""
@@ -52,7 +55,7 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
     @classmethod
     def of(cls, file: str, source: str) -> Code:
-        """Return a file's text with its digest."""
+        """Build a `Code` from a file's name and its source code, and compute the SHA-256 of the source."""
         return cls(file=file, sha256=sha256(source.encode()).hexdigest(), source=source)
 
 

@@ -11,7 +11,7 @@ Part = Annotated[float, within(0.001, 99)]
 
 
 class ExitRow(NamedTuple):
-    """An exit: a function that moves the stop of a position, adds to it or closes it. Its setting has this row."""
+    """Links a setting in the section `exits`, such as a trailing stop, to the function that implements it."""
 
     function: str
     """`file.function` in `agents/goals/`. It takes the open position and the setting's value, and yields moves."""

@@ -121,12 +121,12 @@ class Instrument(Section, frozen=True, kw_only=True):
 
     @property
     def expires_at(self) -> int:
-        """The expiry in ns; 0 if there is none, or no such time."""
+        """The contract's expiry, in ns since 1970; 0 if `expiry` is not set or is not a valid time."""
         return (unix_time(self.expiry) or 0) * NS_PER_S if self.expiry else 0
 
     @property
     def closes_at(self) -> int:
-        """When the book leaves a future, in ns; 0 for other instruments."""
+        """When the book closes or rolls a future, ahead of its expiry, in ns; 0 if there is no expiry."""
         return self.expires_at - self.close_before_expiry_min * NS_PER_MIN if self.expiry else 0
 
     def at(self, now: int) -> Instrument:
@@ -154,7 +154,11 @@ class Instrument(Section, frozen=True, kw_only=True):
 
 @lru_cache(MAX_INSTRUMENTS)
 def times_of(spans: tuple[str, ...]) -> tuple[int, ...]:
-    """Return the starts and ends of spans of dates, in s since 1970; nothing unless all are valid and in order."""
+    """Convert date ranges such as `2020-01-01/2021-06-30` to Unix times in seconds: (start, end, start, ...).
+
+    A range without an end date ends in the far future. Return an empty tuple if any range is invalid, or if the ranges
+    overlap or are out of order.
+    """
     times: list[int] = []
     for found in map(_SPAN.fullmatch, spans):
         start, end = (unix_time(date) if date else ERA_S - 1 for date in found.groups()) if found else (None, None)

@@ -62,7 +62,10 @@ def book_schema(docs: Docs) -> Schema:
 
 
 def settings_in(section: Schema) -> dict[str, Schema]:
-    """Return the settings of a section, or of each section in a list or map, by name; none for a plain value."""
+    """Return the JSON Schema of each setting in a section of a book's file, by the setting's name.
+
+    For a list or a map of sections, return the settings of one entry. For a plain value, return an empty dict.
+    """
     return dict(entry_of(section).get("properties", {}))
 
 

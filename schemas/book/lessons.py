@@ -82,7 +82,7 @@ class LessonSettings(Section, frozen=True, kw_only=True):
 
     @property
     def is_on(self) -> bool:
-        """Whether a lesson can refuse an entry."""
+        """Whether the book filters entries by lessons, either learned (`learn`) or written by hand (`avoid`)."""
         return self.learn or bool(self.avoid)
 
     @property
@@ -95,7 +95,10 @@ class LessonSettings(Section, frozen=True, kw_only=True):
 
 
 def known_conditions(models: Iterable[str]) -> Conditions:
-    """Return every condition that can hold in a book with these models."""
+    """Return every condition that a lesson (a filter on entries) may use, such as `side=long` or `hour=09`.
+
+    Each name in `models` adds a condition `model=NAME`.
+    """
     values = {
         "side": get_args(Direction),
         "regime": get_args(Regime),
@@ -109,5 +112,5 @@ def known_conditions(models: Iterable[str]) -> Conditions:
 
 
 def name_of(conditions: Conditions) -> str:
-    """Return a lesson's conditions as one phrase."""
+    """Join a lesson's conditions into a phrase, such as `side=long and hour=09`."""
     return " and ".join(conditions)

@@ -7,6 +7,6 @@ from quorum.schemas.book.code import Code
 
 
 def model_of(book: Book) -> Code | None:
-    """Return the book's rule if it is a file whose `@columns` loads a model."""
+    """Return the book's strategy file if it is a `@columns` strategy that loads a trained model; otherwise None."""
     rule = book.strategy.rule
     return rule if isinstance(rule, Code) and rule.files is not None else None

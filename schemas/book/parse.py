@@ -43,9 +43,10 @@ def parse_book(data: object) -> Book:
 
 
 def defaults_for(bar_s: int) -> dict[str, object]:
-    """Return the defaults that follow the bar length, by the setting's dotted path; `*` is any name.
+    """Return the default values of the settings that depend on the bar length, for bars of `bar_s` seconds.
 
-    Long bars get no latency, so that a decision at the close fills at the next open.
+    The keys are dotted paths, such as `analysts.every_min`, in which `*` stands for any name. Long bars get no latency,
+    so that a decision at the close fills at the next open.
     """
     bar_min = math.ceil(bar_s / 60)
     every_min, window_min, is_long = max(15, bar_min), max(HOUR_MIN, bar_min), bar_min >= LONG_BAR_MIN
@@ -146,7 +147,11 @@ def check_book(book: Book) -> None:
 
 
 def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str, Any]:
-    """Return a copy of a book's parsed file with new values. Raises BookError if a path leads nowhere."""
+    """Return a copy of a book's parsed YAML with some settings overridden.
+
+    `setting` maps dotted paths, such as `risk.order_pct`, to new values. Missing sections are created. Raises BookError
+    if a path runs through a plain value or past the end of a list. Names are not validated here.
+    """
     changed: dict[str, Any] = _copied(data)
     for place, value in setting.items():
         *sections, name = place.split(".", 2 if place.startswith("strategy.with.") else -1)

@@ -33,15 +33,19 @@ def suggested_limits(instruments: int, flash_move_pct: float, *, has_portfolio: 
 
 
 def rare_move_pct(bar_s: int) -> float:
-    """Return a bar's move, in %, that is rare even for a coin: 5 in a minute, 14 in an hour, 31 in a day.
+    """Return a price move within one bar, in percent, that is rare even for a cryptocurrency.
 
-    It is not measured in the data, because later bars would then decide which earlier entries are blocked.
+    It is 5 for bars of a minute, 14 for an hour and 31 for a day. It comes from a formula and not from the data,
+    because later bars would otherwise decide which earlier entries are blocked.
     """
     return float(round(5 * sqrt(sqrt(bar_s / 60))))
 
 
 def unstated_limits(written: Mapping[str, Any], book: Book) -> dict[str, float]:
-    """Return a suggestion, by dotted path, for each required setting that the `written` form of a book leaves out."""
+    """Return a suggested value for each required risk or breaker limit that a book's file leaves out.
+
+    `written` is the file's parsed YAML, without defaults. The keys are dotted paths, such as `risk.max_position_pct`.
+    """
     limits = suggested_limits(
         len(book.instruments), rare_move_pct(book.features.bar_s), has_portfolio=book.has_portfolio
     )

@@ -118,7 +118,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
     @property
     def file(self) -> Code | Weights | None:
-        """The file of a model that runs in a process on this machine."""
+        """The Python file or the model weights file that the voter runs from; None if it has neither."""
         return self.code or self.weights
 
     @property
@@ -128,7 +128,10 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
     @property
     def is_outside(self) -> bool:
-        """Return whether the model's answers must be recorded, because asking again may give others."""
+        """Whether the voter's answers must be recorded for replay, because asking again may give different ones.
+
+        That is so for hosted services, local models, agents and the user's Python functions.
+        """
         return self.is_hosted or self.kind in ("python", "agent", "local", "comprehend")
 
     @property
@@ -176,7 +179,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
     @property
     def concurrent_calls(self) -> int:
-        """Maximum number of questions that an outside model is asked at once."""
+        """Maximum number of simultaneous questions: `max_concurrent` for a hosted or multi-step voter, and else 1."""
         return self.max_concurrent if self.is_hosted or self.takes_steps else 1
 
 
@@ -212,7 +215,7 @@ class BudgetSettings(Caps, frozen=True, kw_only=True):
 
 
 def reserved_fields(body: object) -> Iterator[str]:
-    """Yield the fields of an `extra_body` that only Quorum may set."""
+    """Yield the keys, at any depth of a voter's `extra_body`, that name API fields which only Quorum may set."""
     if isinstance(body, dict):
         yield from (str(name) for name in body if _RESERVED.fullmatch(re.sub("[^a-z]", "", str(name).casefold())))
     for inner in body.values() if isinstance(body, dict) else body if isinstance(body, list) else ():

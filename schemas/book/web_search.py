@@ -17,7 +17,10 @@ _OFF: tuple[object, ...] = (None, False, "off", "disabled", [])
 
 
 def web_searches(book: Book) -> dict[str, str]:
-    """Return the setting that turns a search on, for each model that the book or one of its agents asks."""
+    """Return the book's models that search the web, as {model name: the setting that turns its search on}.
+
+    Models that a voter calls through `uses` are included.
+    """
     called = (each for name in book.asked for each in (name, *book.models[name].uses))
     return {name: setting for name in called if (setting := _setting(book.models[name]))}
 

@@ -8,7 +8,7 @@ from quorum.schemas.fields import Name, PositiveInt, TimeOrZero
 
 
 class Trained(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What `quorum models train` has written into a GGUF file about its model."""
+    """The metadata that `quorum models train` stores in a GGUF model file: prompt form, horizon and data cutoff."""
 
     form: Name
     """How the model must be asked."""
@@ -18,7 +18,10 @@ class Trained(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Weights(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A GGUF file, or a file of a `@columns`. In a BOOK.yaml, a path relative to the book stands in its place."""
+    """The path and SHA-256 of a model file: a local voter's GGUF weights, or a file that a `@columns` strategy loads.
+
+    In a book's YAML file, you write only the path, relative to the YAML file.
+    """
 
     path: Name
     """Absolute path on the machine that runs the model."""

@@ -55,7 +55,7 @@ class ActionTaken(Event, frozen=True, kw_only=True):
         return Fraction(self.per_share if self.action == "split" else 1).limit_denominator(MAX_RATIO)
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse an action that lacks what its kind needs."""
+        """Return (field, reason) if a split's ratio, a dividend's amount or a rename's symbol is invalid; else None."""
         if self.action == "split" and not 1 / MAX_RATIO <= self.per_share <= MAX_RATIO:
             return "per_share", f"{self.per_share:g} is not the number of new shares per old one"
         if self.action == "dividend" and not self.per_share:

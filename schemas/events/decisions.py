@@ -173,9 +173,10 @@ class ConsensusFailed(Event, frozen=True, kw_only=True):
 
 
 class QuestionScreened(Event, frozen=True, kw_only=True):
-    """The cheap model that is asked first (`analysts.screen`) saw no trade, so the other models were not asked.
+    """A question was skipped before it reached the voters, so there is no vote and no signal.
 
-    There is no vote and no signal. `cause` is that model's answer.
+    Either the cheap model that is asked first (`analysts.screen`) saw no trade, and `cause` is its answer. Or no model
+    was asked, because the filter `rag` has too few similar past trades to allow an entry; `model` is then empty.
     """
 
     instrument: Name
@@ -467,5 +468,9 @@ class ConfirmationRequested(Event, frozen=True, kw_only=True):
     """Name of the tripped breaker that requires the confirmation; empty if no breaker does."""
 
     def is_about(self, decision: TradeApproved | TradeRejected) -> bool:
-        """Return whether risk's decision is on this trade. The exit of a manual trade has a proposal of its own."""
+        """Return whether an approval or a rejection concerns the trade that awaits this confirmation.
+
+        A manual trade is matched by the id of its `request`, because its exit has a separate proposal. Any other trade
+        is matched by its `proposal`.
+        """
         return self.request == decision.request if self.request else self.proposal == decision.proposal

@@ -34,7 +34,7 @@ class PassagesRequested(Event, frozen=True, kw_only=True):
     """When the question stops waiting for passages."""
 
     def answer(self, at: int, passages: tuple[Passage, ...] = (), failure: str = "") -> PassagesRetrieved:
-        """Return the answer to this request, observed at a time."""
+        """Build the event that answers this search with `passages`, or with the error `failure`. `at` is in ns."""
         fields = {
             "key": self.key,
             "cause": self.id,

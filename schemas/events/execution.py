@@ -161,7 +161,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
 
     @property
     def purpose(self) -> str:
-        """The kind of exit, or else the role, in words."""
+        """What the order is for, in words: its `exit_kind`, such as `trailing stop`, or else its `role`."""
         return (self.exit_kind or self.role).replace("_", " ")
 
     @property
@@ -175,7 +175,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
         return self.trigger_distance is not None or self.trigger_pct is not None
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse an order that lacks what its type needs."""
+        """Return (field, reason) if the order lacks a field that its type needs, such as a limit price; else None."""
         if self.order_type == "limit" and self.limit_price is None:
             return "limit_price", "is missing on a limit order"
         if self.counts_from_fill and not self.protects:
@@ -212,7 +212,7 @@ class ReleaseRequested(Event, frozen=True, kw_only=True):
 
 
 class ExecutorRecord(Event, frozen=True, kw_only=True):
-    """What an executor writes to `fills`."""
+    """The base class of the events that an executor writes to the topic `fills`, such as fills and rejections."""
 
     signature: Label = ""
     """A signature by which Quorum's venue executor recognizes its own records on Kafka. Other executors leave it
@@ -327,7 +327,7 @@ class PositionAdjusted(ExecutorRecord, frozen=True, kw_only=True):
     its stop closed the position."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a quantity that no order could close."""
+        """Return (field, reason) if the quantity is not zero but is below the smallest valid order size; else None."""
         is_too_small = self.quantity and abs(float(self.quantity)) < MIN_SIZE
         return ("quantity", f"{self.quantity} is less than any order could close") if is_too_small else None
 
@@ -345,5 +345,5 @@ def ends_order(answer: OrderAnswer) -> bool:
 
 
 def forced_by(order: str) -> str:
-    """Return `liquidation` or `settlement` if that is what a fill's `order` names, else an empty string."""
+    """Return `liquidation` or `settlement` if a fill's order id shows that the venue forced the trade; else ""."""
     return order.split("/")[1] if order.startswith((LIQUIDATION, SETTLEMENT)) else ""

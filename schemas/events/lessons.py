@@ -62,7 +62,7 @@ class LossesSearched(Event, frozen=True, kw_only=True):
 
 
 class Sample(Record, frozen=True, kw_only=True):
-    """The trades of a period that meet a lesson's conditions, compared with the other trades."""
+    """The evidence for a lesson in one period: the results of trades that meet its conditions, and of all others."""
 
     start: Time
     """Start of the period."""

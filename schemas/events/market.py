@@ -83,7 +83,7 @@ class QuoteTicked(Event, frozen=True, kw_only=True):
     later quotes."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a crossed quote, and levels that are out of order."""
+        """Return (field, reason) for a crossed quote, invalid depth or an impossible negative price; else None."""
         if self.bid > self.ask:
             return "bid", f"crossed quote: bid {self.bid} is above ask {self.ask}"
         if (depth := self.depth) and (
@@ -112,7 +112,11 @@ class BarClosed(Event, frozen=True, kw_only=True):
     """Length of the bar, in nanoseconds. It must be a whole number of seconds."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse prices outside the bar's range, and a length with a fraction of a second."""
+        """Return (field, reason) if the bar is inconsistent, and otherwise None.
+
+        The open and the close must lie between the low and the high, the length must be whole seconds, and a coin or a
+        currency must not have a negative price.
+        """
         if self.high < self.low:
             return "high", f"high {self.high} is below low {self.low}"
         for field, price in (("open", self.open), ("close", self.close)):

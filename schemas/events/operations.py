@@ -158,7 +158,7 @@ class RecordRefused(Event, frozen=True, kw_only=True):
 
 
 def failure_of(book: str, error: StoppedError, now: int) -> ProcessingFailed:
-    """Return the alert that ends a book's log when an agent fails."""
+    """Build the `ProcessingFailed` event which records that `error` has stopped a book. `now` is in ns."""
     fields = {"seq": error.seq, "cause": error.event, "agent": error.agent, "error": error.reason}
     author = f"{book}/{error.agent}"
     return derived_event(ProcessingFailed, error.event, author, 0, book=book, at=now, **fields)

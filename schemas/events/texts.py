@@ -25,7 +25,7 @@ class TweetPosted(Event, frozen=True, kw_only=True):
     """Link to the original; empty if there is none."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a blank text."""
+        """Return (field, reason) if the text is blank, and otherwise None."""
         return None if self.text.strip() else ("text", "is empty")
 
 
@@ -42,7 +42,7 @@ class NewsPublished(Event, frozen=True, kw_only=True):
     """Link to the original; empty if there is none."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a blank title."""
+        """Return (field, reason) if the title is blank, and otherwise None."""
         return None if self.title.strip() else ("title", "is empty")
 
 

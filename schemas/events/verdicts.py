@@ -225,7 +225,7 @@ class Brief(Record, frozen=True, kw_only=True):
 
 
 class Question(Event, frozen=True, kw_only=True):
-    """What a question has in common with its request to each model."""
+    """The base class of `QuestionAsked` and `VerdictRequested`: a prompt for the models, with its deadline."""
 
     question: Name
     """Id of the question. The request to a screening model, the vote and a second round all share this id."""
@@ -248,7 +248,7 @@ class Question(Event, frozen=True, kw_only=True):
         return self.id.startswith(SECOND_ROUND)
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a prompt that would not fit into a record."""
+        """Return (field, reason) if the encoded prompt is larger than `MAX_PROMPT_BYTES`, and otherwise None."""
         if (size := len(msgspec.json.encode(self.prompt))) > MAX_PROMPT_BYTES:
             return "prompt", f"{size:,} bytes is over the limit of {MAX_PROMPT_BYTES:,}"
         return None
@@ -267,7 +267,10 @@ class VerdictRequested(Question, frozen=True, kw_only=True):
 
     @property
     def origin(self) -> tuple[str, int]:
-        """The `cause` and the `place` of each `Response` to this request."""
+        """The id of the `QuestionAsked` behind this request, and this model's index in its `models`.
+
+        A `Response` to this request carries them as `cause` and `place`.
+        """
         asked, _, place = self.id.rpartition("/")
         return (asked, int(place)) if asked and place in _PLACES else (self.id, 0)
 
@@ -318,12 +321,12 @@ class QuestionAsked(Question, frozen=True, kw_only=True):
 
 
 def requests_of(questions: Iterable[QuestionAsked]) -> dict[str, VerdictRequested]:
-    """Return the requests of some questions, by id."""
+    """Split each question into one request per model, and return all these requests by their ids."""
     return {request.id: request for asked in questions for request in asked.requests()}
 
 
 class Response(Event, frozen=True, kw_only=True):
-    """What one model did about a question. `cause` is the `QuestionAsked`."""
+    """The base class of one model's events about a question, such as its verdict. `cause` is the `QuestionAsked`."""
 
     place: Count = 0
     """Index of the model in `models` of the `QuestionAsked`, counted from 0."""

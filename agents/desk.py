@@ -120,12 +120,12 @@ class Holding:
         return self.instrument.shortable or any(each.instrument.shortable for each in self.listings)
 
     def held(self, side: int) -> Decimal:
-        """Return the quantity that is held on a side."""
+        """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
         quantity = self.position.quantity * side
         return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
 
     def reach(self, side: int) -> Decimal:
-        """Return the position on a side if every working entry fills, and no exit does."""
+        """Return the unsigned long (`side` 1) or short (-1) quantity if all open entries filled and no exit did."""
         quantity = self.held(side)
         for order in self.orders.working.values():
             if order.terms.side == side and order.terms.role == "entry":
@@ -133,7 +133,7 @@ class Holding:
         return quantity
 
     def entry_price(self) -> Decimal:
-        """Return the open position's average price. That of a rolled one goes back to its first contract."""
+        """Return the open position's average entry price. For a rolled future, it allows for the earlier contracts."""
         average = self.position.cost / (self.position.quantity * self.instrument.multiplier)
         return average + self.trade.entry_offset if self.trade else average
 
@@ -232,7 +232,10 @@ class Desk:
         self.use_limits({})
 
     def use_limits(self, changes: dict[str, float]) -> None:
-        """Put the book's limits in force with these changes. Raises ValidationError first if one is not allowed."""
+        """Set the risk limits to the book's own, overridden by `changes`, which maps names of limits to values.
+
+        Raises ValidationError, and changes nothing, if an override is not allowed.
+        """
         self.limits = limits = limits_with(self.book.risk, changes) if changes else self.book.risk
         self.exact = {name: exact(value) for name in NUMERIC_LIMITS if (value := getattr(limits, name)) is not None}
         """Those of them that are numbers and are set, as decimals."""
@@ -250,7 +253,7 @@ class Desk:
         return min(self._equal_share[1], self.limits.order_pct or 100.0)
 
     def derived(self, build: Callable[[Desk], T]) -> T:
-        """Return what a function builds from the settings. It is built once, and again after the limits change."""
+        """Return `build(self)`, cached until the risk limits change. It is for values computed from the settings."""
         if build not in self._derived:
             self._derived[build] = build(self)
         found: T = self._derived[build]
@@ -259,7 +262,10 @@ class Desk:
     # Events and time
 
     def emit(self, kind: type[E], /, key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
-        """Build an event that follows from the present journal entry, and add it to `events`."""
+        """Create an event of the class `kind` at the current time, append it to the output `events`, and return it.
+
+        `key` is its instrument or book, and `cause` is the id of the event that led to it.
+        """
         self.emitted += 1
         id, now = derived_id(cause, self._author, self.emitted), self.now
         event = kind(
@@ -269,7 +275,7 @@ class Desk:
         return event
 
     def publish(self, draft: E, id: str = "") -> E:
-        """Give a prepared event its id, time and cause, and add it to `events`."""
+        """Copy `draft` with an id and the current time and cause, append it to the output `events`, and return it."""
         self.emitted += 1
         id, now, name = id or derived_id(self.cause, self._author, self.emitted), self.now, self.book.name
         event = replace(draft, id=id, occurred_at=now, observed_at=now, book=name, seq=self.seq, cause=self.cause)
@@ -305,7 +311,10 @@ class Desk:
             self.changed, self.postponed, self.due = self.changed | self.postponed, {}, self.now
 
     def wake(self, at: int, holding: Holding | None = None) -> None:
-        """Set a timer for a decision. An instrument's timers must be set again at each of its decisions."""
+        """Set a timer, so that the book, or one instrument, is evaluated again at the time `at`, in ns.
+
+        An instrument's timers must be set again each time that it is evaluated.
+        """
         if at < (holding.wake_at if holding else NEVER):
             heappush(self.timers, (at, holding.name if holding else ""))
             self.due = min(self.due, at)
@@ -325,9 +334,11 @@ class Desk:
         return calendar.next_close(self.now) if calendar else (self.now // NS_PER_DAY + 1) * NS_PER_DAY
 
     def constrained(self, holding: Holding, *actions: str) -> str:
-        """Return the name of a constraint that has one of these actions on an instrument, or an empty string.
+        """Return the name of a restriction on an instrument whose action is one of `actions`, or an empty string.
 
-        A breaker that closes or asks covers every listing of a symbol, so that routing is no way around it.
+        Restrictions come from breakers, operators and the calendar. Their actions are `stop` (block entries), `close`,
+        `ask` (for confirmation) and `alert`. A breaker that closes or asks covers a symbol at all its venues, so that
+        routing is no way around it.
         """
         if self.breakers.constraints or holding.constraints:
             for name, constraint in (self.breakers.constraints | holding.constraints).items():
@@ -347,11 +358,11 @@ class Desk:
         return {index: self.listed[index].market.price for index in self.rates.converted_by}
 
     def rate(self, holding: Holding) -> Decimal:
-        """Return what a unit of an instrument's currency is worth; 0 if that is not known yet."""
+        """Return the exchange rate from an instrument's currency to the book's; 0 if it is not known yet."""
         return self.rates.at(holding.index, self.pair_prices()) if holding.index in self.rates.foreign else ONE
 
     def unit(self, holding: Holding, price: Decimal) -> Decimal:
-        """Return the notional of one unit at a price."""
+        """Return the notional of one share, coin or contract at `price`, in the book's currency."""
         unit = price * holding.instrument.multiplier
         return _UNIT.multiply(unit, self.rate(holding)) if holding.index in self.rates.foreign else unit
 
@@ -361,14 +372,14 @@ class Desk:
         return converted(value, self.rate(holding)) if holding.index in self.rates.foreign else value
 
     def cash(self) -> Decimal:
-        """Return the cash in all currencies."""
+        """Return the total cash in the book's currency, with foreign balances converted at the latest rates."""
         if not self.accounts.balances:
             return self.accounts.cash
         foreign = {currency: balance.cash for currency, balance in self.accounts.balances.items()}
         return self.accounts.cash + self.rates.worth(foreign, self.pair_prices())
 
     def equity(self) -> Decimal:
-        """Return cash plus all positions. They are added up once for a decision, however many instruments ask."""
+        """Return cash plus the value of all positions, in the book's currency."""
         if self._equity[0] == self.seq != self.priced_seq:
             return self._equity[1]
         equity = self.cash()
@@ -378,7 +389,10 @@ class Desk:
         return equity
 
     def fee(self, holding: Holding, side: int) -> Decimal:
-        """Return what a purchase (1) or a sale (-1) at the market is expected to pay per unit of notional."""
+        """Return the expected cost of a market buy (`side` 1) or sell (-1), as a fraction of its notional.
+
+        It includes fees, tax and half the spread.
+        """
         return exact(self.book.venue.at(holding.name).in_bps(holding.instrument, holding.market.price, side)) / 10_000
 
     # Snapshots
@@ -391,7 +405,10 @@ class Desk:
         )
 
     def restore(self, data: bytes) -> None:
-        """Continue from a snapshot. If that was taken under other settings, `settings.continued` does the rest."""
+        """Load the trading state from the output of `snapshot`.
+
+        This does not adapt the state to changed settings; `settings.continued` does that.
+        """
         for key, saved in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
             if part := self.holdings.get(key) if key else self:
                 for name, raw in saved.items():

@@ -118,7 +118,10 @@ def record_targets(desk: Desk, event: TargetsStated) -> None:
 
 
 def record_votes(desk: Desk, results: Iterable[ConsensusReached | ConsensusFailed]) -> None:
-    """Remember the results of votes. Nothing is ever traded because a vote has failed."""
+    """Apply finished votes: store each consensus as a signal or as portfolio weights, and update the breakers.
+
+    A failed vote never causes a trade.
+    """
     for result in results:
         voters.count_vote(desk, result)
         if isinstance(result, ConsensusFailed):
@@ -219,7 +222,10 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
 
 
 def record_corporate_action(desk: Desk, holding: Holding, event: ActionTaken) -> None:
-    """Change the price, the position, the goal and the orders together, so that no breaker sees a jump."""
+    """Apply a split, a dividend or a delisting to an instrument's prices, position, wanted position and orders.
+
+    They all change at once, so that no circuit breaker mistakes the action for a price move or a loss.
+    """
     market, last_split = holding.market, holding.market.actions.get("split")
     action = record_action(desk, holding, event)
     if market.actions.get("split") != last_split and market.priced_at > event.occurred_at:

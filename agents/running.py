@@ -61,7 +61,10 @@ class RunningBook:
         return NEVER if self.desk is None or self.is_retired else self.desk.due
 
     def process(self, entry: Event) -> list[Event]:
-        """Process an entry and return what follows from it. Raises StoppedError; the state is then unusable."""
+        """Apply the next journal entry to the book, and return the events that it causes, such as orders.
+
+        Raises StoppedError if that fails. The book's state is then unusable.
+        """
         if desk := self.desk:
             desk.events, desk.closed = [], ()
         if isinstance(entry, BookChangeRequested | BookRetirementRequested):

@@ -79,8 +79,9 @@ def _within_move(desk: Desk, holding: Holding, quiet: Quiet, percent: float) -> 
 
 
 def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
-    """Return the index that ends the ticks which might be processed in bulk: before `until`, any timer and the bar's
-    end.
+    """Return the end index (exclusive) of the ticks from row `lo` on that are candidates for processing in bulk.
+
+    They end before the time `until` in ns, the next timer, the end of the bar and the rolling loss's next time slot.
     """
     ends = ((desk.now // step + 1) * step for step in (desk.bar_s * NS_PER_S, losses.SLOT_NS))
     return lo + int(frame.observed_at[lo : lo + MOST_ROWS].searchsorted(min(until, desk.due, *ends)))

@@ -122,7 +122,10 @@ def begin(desk: Desk, entry: Event) -> None:
 
 
 def decide(desk: Desk) -> None:
-    """Bring the orders of every instrument that has changed into line with its goal and the limits."""
+    """Run one decision cycle: process due votes, timers and breakers, and then update each changed instrument's orders.
+
+    Exits, stops and cancels come first. New entries are then sized, checked against the risk limits and placed.
+    """
     # 1. Texts that prices refute are withdrawn. The voters are asked and measured, and their deadlines pass.
     texts.recheck(desk)
     if desk.has_voters:
@@ -169,7 +172,7 @@ def is_current(desk: Desk, holding: Holding) -> bool:
 
 
 def judge_book(desk: Desk) -> None:
-    """Mark equity and review closed trades if that is due, and trip and reset the breakers on the whole book."""
+    """Run the book-wide tasks that are due: record equity, search for lessons, and trip or reset circuit breakers."""
     if desk.now >= desk.accounts.mark_at:
         accounts.mark_equity(desk)
         if "invariant" not in desk.breakers.constraints and (problem := faults.unbalanced(desk)):

@@ -96,7 +96,10 @@ def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) ->
 
 
 def halt(desk: Desk, key: str, problem: str) -> None:
-    """Block all entries after a fault, until an operator resumes the book. Stops and exits still work."""
+    """Raise a critical alert about `problem`, and block all of the book's entries until an operator resumes it.
+
+    `key` is the instrument or the book that the alert names. Stops and exits still work.
+    """
     desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key, "invariant")
     if "invariant" not in desk.breakers.constraints:
         _open(desk, "invariant", None, NEVER)

@@ -21,7 +21,11 @@ MOST_MOVE = 2
 
 
 def unbookable(desk: Desk, holding: Holding, event: Booking) -> str:
-    """Return why a fill or a payment must not be booked."""
+    """Return why a fill or a payment must be kept out of the accounts, or an empty string if it can be booked.
+
+    It may be an outside trade that does more than reduce the book's position, be in a currency without an exchange
+    rate, or be too old to check for duplicates.
+    """
     if isinstance(event, OrderFilled):
         is_others = event.order.startswith(EXTERNAL) and not forced_by(event.order)
         if is_others and event.quantity > holding.held(-SIGN[event.side]):
@@ -36,7 +40,10 @@ def unbookable(desk: Desk, holding: Holding, event: Booking) -> str:
 
 
 def wrong_fill(holding: Holding, fill: OrderFilled, order: Order | None) -> str:
-    """Return what is wrong with a fill. It is booked all the same, because the money has moved."""
+    """Return why a fill is unexpected, such as an unknown order or an overfill; an empty string if it is normal.
+
+    An unexpected fill is still booked, because the money has moved.
+    """
     if order is None:
         if forced := forced_by(fill.order):
             return f"the venue closed the position by {forced}"
@@ -123,8 +130,10 @@ def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: 
 
 
 def missed_entry(desk: Desk, holding: Holding, ended: Order, reason: str, *, has_expired: bool) -> str:
-    """Return an alert text for a manual or real-money entry order that ended unfilled or barely filled,
-    if one is due.
+    """Return an alert text about an entry order that ended unfilled or partly filled; empty if no alert is needed.
+
+    Alerts are for manual entries that expired, entries that the account cannot take, and market entries at a real venue
+    that expired or fell short. `reason` is the executor's reason for ending the order.
     """
     is_missed, ordered = has_expired and not ended.has_filled, holding.orders.lots[ended.id].ordered
     if holding.goal.request and is_missed:

@@ -21,7 +21,10 @@ SLOT_NS = NS_PER_DAY // SLOTS
 
 
 def follow_price(desk: Desk, holding: Holding, before: float) -> None:
-    """Update the running estimate of equity for a new price, and schedule a check if it is below a loss limit."""
+    """Update the running estimate of equity after an instrument's price has moved from `before`.
+
+    If the estimate is below a loss limit, schedule an immediate check of the breakers.
+    """
     state = desk.breakers
     state.equity += holding.units * (holding.market.price - before)
     if holding.index in desk.rates.converted_by or holding.entered[1] != 1.0:
@@ -48,9 +51,10 @@ def _multiple(holding: Holding) -> float:
 
 
 def note_peak(desk: Desk, until: int) -> None:
-    """Update the high-water marks of equity, now that all prices of a timestamp are in.
+    """Update the high-water marks from which drawdown and rolling loss are measured, using the current equity.
 
-    That equity lasted to `until`.
+    `until` is the time, in ns, up to which that equity was valid. Nothing changes while live bars or fills for the
+    current timestamp are still expected.
     """
     if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
@@ -90,7 +94,7 @@ def start_afresh(desk: Desk) -> None:
 
 
 def set_floor(desk: Desk) -> None:
-    """Work out the equity at which the next breaker trips."""
+    """Store the equity level below which the first of the loss breakers would trip, in `desk.breakers.floor`."""
     floors = [mark * (1.0 - limit / 100.0) for _, mark, limit in _watched(desk) if mark > 0.0]
     desk.breakers.floor = max(floors, default=-inf)
 

@@ -36,5 +36,5 @@ def highest(peaks: Peaks, slot: int) -> float:
 
 
 def fall_pct(value: float, mark: float) -> float:
-    """Return by how many percent a value lies below a mark; 0 if the mark is not positive."""
+    """Return how far `value` is below the reference level `mark`, in percent of `mark`; 0 if `mark` is not positive."""
     return 100.0 * (mark - value) / mark if mark > 0.0 else 0.0

@@ -34,7 +34,10 @@ from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, Revie
 
 
 def is_allowed(desk: Desk, command: Command) -> bool:
-    """Return whether a command may be followed. A book that names operators obeys only what they have signed, once."""
+    """Return whether an operator's command is authorized, and raise a critical alert if it is not.
+
+    A book that lists operators accepts only commands that one of them has signed, and each command only once.
+    """
     if reason := desk.breakers.authority.refuse(desk.book, command):
         desk.refuse(f"{type(command).__name__} in the name of {command.operator} has no effect: {reason}", "critical")
     return not reason

@@ -59,7 +59,10 @@ def resume(desk: Desk, command: BookResumed) -> None:
 
 
 def change_limits(desk: Desk, command: RulesChanged) -> None:
-    """Put new limits in force, if they are allowed. Entries that were approved before never fill under the old ones."""
+    """Apply an operator's change of risk limits, or raise an alert if it is not allowed.
+
+    Open entry orders are canceled, so that those still wanted are sized and checked again under the new limits.
+    """
     changes = dict(sorted((desk.breakers.changed_limits | command.changes).items()))
     try:
         _check_size(desk, command.changes)

@@ -34,7 +34,7 @@ class Accuracy(msgspec.Struct):
     """Outcomes in which the price moved as predicted."""
 
     def add(self, measured: OutcomeMeasured) -> None:
-        """Count an outcome."""
+        """Count one scored verdict, and whether it was right, in the bin of its stated confidence."""
         k = bin_of(measured.confidence)
         self.outcomes[k] += 1
         self.hits[k] += measured.correct
@@ -65,7 +65,11 @@ def weights_of(models: Sequence[str], known: Mapping[str, Accuracy], prior: int)
 
 
 def calibrated(confidence: float, known: Accuracy, prior: int) -> float:
-    """Return the value of a stated confidence: (hits + prior * confidence) / (outcomes + prior) of its bin."""
+    """Return a model's stated confidence, adjusted towards its actual hit rate at that level of confidence.
+
+    The result is (hits + prior * confidence) / (outcomes + prior), with the counts of that confidence's bin in `known`.
+    `prior` is the number of outcomes that the stated confidence counts as.
+    """
     k = bin_of(confidence)
     if not known.outcomes[k]:
         return confidence

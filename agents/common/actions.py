@@ -73,7 +73,7 @@ def restated(order: OrderRequested, filled: Decimal, split: ActionApplied) -> tu
 
 
 def with_levels(vote: ConsensusReached, factor: float) -> ConsensusReached:
-    """Return a vote with its stop and its target multiplied by a factor."""
+    """Return the models' consensus with its stop-loss and take-profit prices multiplied by `factor`, as for a split."""
     stop, target = (price and price * factor for price in (vote.stop_price, vote.target_price))
     return replace(vote, stop_price=stop, target_price=target)
 

@@ -27,7 +27,7 @@ def is_old(command: Command) -> bool:
 
 
 class Authority(msgspec.Struct, kw_only=True, dict=True):
-    """Checks each command before the desk obeys it."""
+    """Checks that commands are signed by one of the book's operators, and remembers them so that none runs twice."""
 
     followed: dict[str, int] = {}
     """Signed commands that could still be replayed, by id, with the time at which each was given."""

@@ -58,7 +58,7 @@ class Calendar:
 
     @_remembered
     def closes_at(self, now: int) -> int:
-        """Return when the market closes, or 0 if it is closed. Sessions that touch count as one."""
+        """Return when the market next closes, in ns, or 0 if it is closed at `now`. Adjoining sessions count as one."""
         return min(int(self._pauses[_first_after(self._pauses, now)]), LATEST_NS) if self.opens_at(now) == now else 0
 
     def next_open(self, now: int) -> int:
@@ -77,10 +77,11 @@ class Calendar:
         return opens.item(), closes.item()
 
     def trading_span(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
-        """Return when trading began and ended in each bar. In a bar without a session, the end is not later.
+        """Return the times at which trading began and ended within each bar, as two arrays. All values are in ns.
 
-        A bar of a day or more has whole trading days: those of its dates if it starts at midnight UTC, as an imported
-        one does, or else those that close in it. A shorter bar is cut to the sessions.
+        For a bar without any trading, the returned end is at or before the returned start. An intraday bar is clipped
+        to the sessions. A bar of a day or more covers whole trading days: those of its dates if it starts at midnight
+        UTC, as an imported bar does, or else those that close within it.
         """
         is_dated, is_long = starts % NS_PER_DAY == 0, lengths >= NS_PER_DAY
         last = np.where(is_dated, self.days.searchsorted(ends), self.day_closes.searchsorted(ends, "right")) - 1
@@ -94,14 +95,14 @@ class Calendar:
 
 
 class Clock:
-    """Measures ages and lifetimes in a market that never closes."""
+    """Measures trading time in a market that never closes, where it equals elapsed time. See also `SessionClock`."""
 
     def age(self, since: int, now: int) -> int:
-        """Return the trading time between two times."""
+        """Return the trading time from `since` to `now`, in ns."""
         return now - since
 
     def after(self, at: int, duration: int) -> int:
-        """Return the first time at which this much trading time has passed since `at`."""
+        """Return the time at which `duration` ns of trading time will have passed since `at`."""
         return at + duration
 
     def minutes(self, times: Ints) -> Ints:
@@ -188,7 +189,10 @@ def weekday_of(day: IntOrInts) -> IntOrInts:
 
 
 def local_sessions(hours: TradingHours) -> Ints:
-    """Return int64[3, sessions]: the dates, and the opens and closes in local time, in order."""
+    """Return all trading sessions of a market in order, allowing for holidays and early closes.
+
+    The array has one column per session, and three rows: the date, the open and the close, in ns of local time.
+    """
     tables, first, is_ordinary = [], 0, np.ones(DAYS, np.bool_)
     is_ordinary[_days(hours.special_days)] = False
     ends = sorted(hours.before)

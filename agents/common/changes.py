@@ -37,14 +37,14 @@ class Outstanding(NamedTuple):
 
 
 def misnamed(name: str, book: Book) -> str:
-    """Return why settings cannot belong to the book of this name, or an empty string."""
+    """Return an error message if the settings `book` name another book than `name`, and otherwise an empty string."""
     return (
         "" if name == book.name else f"name: these are settings of {book.name}, sent to {name}; a book keeps its name"
     )
 
 
 def settings_sha256(book: Book) -> str:
-    """Return the hash by which a request names the settings that it replaces."""
+    """Return the SHA-256 of a book's settings, in hex. A change request quotes it to say which settings it replaces."""
     return sha256(settings_of(book).encode()).hexdigest()
 
 
@@ -239,7 +239,11 @@ def surviving(before: RiskSettings, after: RiskSettings, changes: Mapping[str, f
 
 
 def loosest(limits: RiskSettings, name: str) -> float:
-    """Return the loosest value that a limit may be changed to. A limit that is off may be set to any."""
+    """Return the loosest value to which an operator may set the risk limit `name` in a running book.
+
+    That is its entry in `may_rise_to` or `may_fall_to`, or else its configured value. It is infinite if the limit is
+    off.
+    """
     value: float | None = getattr(limits, name)
     if is_lower_bound(name):
         return -inf if value is None else limits.may_fall_to.get(name, value)

@@ -38,12 +38,16 @@ _SIGNS = {"unknown": 0.0, "buy": 1.0, "sell": -1.0}
 
 
 def kind_name(kind: int, interval_ns: int) -> str:
-    """Return the name of a kind of market event, as its id contains it: `bar60`, `trade`, `quote`."""
+    """Return the label that a market event has in its id: `trade`, `quote`, or `bar60` for a bar of 60 seconds."""
     return f"bar{interval_ns // NS_PER_S}" if kind == BAR else ("", "trade", "quote")[kind]
 
 
 def row_id(instrument: str, kind: int, interval_ns: int, number: int) -> str:
-    """Return the id of a market event whose producer did not assign one."""
+    """Return the default id of a market event, such as `BTC/USD@binance/trade/42`.
+
+    `kind` is `BAR`, `TRADE` or `QUOTE`, and `interval_ns` is a bar's length. `number` is the exchange's trade or update
+    id, or a bar's opening time in ns.
+    """
     return market_id(instrument, kind_name(kind, interval_ns), number)
 
 
@@ -61,7 +65,7 @@ def joined_depth(parts: Sequence[tuple[Depths | None, int]]) -> Depths | None:
 
 
 class Columns(NamedTuple):
-    """The numeric columns of a frame."""
+    """The numeric arrays of a `Frame`, which is a batch of market events with one row per event."""
 
     kind: Ints
     instrument: Ints
@@ -159,7 +163,7 @@ class Frame:
         return zip(*[column[lo:hi].tolist() for column in self.columns], ids, depth, strict=False)
 
     def row(self, i: int) -> Row:
-        """Return one of the `rows`."""
+        """Return the market event at index `i` as a tuple of Python values; see `Row`."""
         kind, k, number, occurred_at, observed_at, values = self.columns
         numbers = kind.item(i), k.item(i), number.item(i), occurred_at.item(i), observed_at.item(i)
         return (
@@ -170,7 +174,7 @@ class Frame:
         )
 
     def depth_of(self, row: int) -> tuple[float, ...]:
-        """Return the `depth` of the quote in row `row`."""
+        """Return a quote's order book below the best level, as bid, ask, bid size and ask size per level; or `()`."""
         return () if self.depth is None else tuple(np.frombuffer(self.depth[row]).tolist())
 
     def id(self, row: int) -> str:
@@ -181,7 +185,7 @@ class Frame:
         return row_id(instrument, self.kind.item(row), int(self.values.item(row, 5)), self.number.item(row))
 
     def event(self, row: int, book: str, seq: int) -> Event:
-        """Return the event in row `row`."""
+        """Build the bar, trade or quote event at index `row`, as entry number `seq` of the journal of `book`."""
         kind = self.kind.item(row)
         values = self.values[row].tolist()
         key = self.instruments[self.instrument.item(row)]

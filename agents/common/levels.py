@@ -14,9 +14,9 @@ MIN_DISTANCE = 1e-6
 
 
 def plausible(verdict: VerdictGiven, price: float, atr: float) -> tuple[VerdictGiven, str]:
-    """Return a verdict without its stop and target if they are implausible, and the reasons.
+    """Remove an implausible stop-loss or take-profit from a model's verdict. Return the verdict and the reasons.
 
-    `price` and `atr` are the values that the model was shown.
+    The reasons are empty if nothing was removed. `price` and `atr` are the values that the model was shown.
     """
     if verdict.action == "HOLD":
         return verdict, ""

@@ -38,7 +38,7 @@ class Holding(NamedTuple):
 
     @property
     def is_cross(self) -> bool:
-        """Whether the whole account backs the position."""
+        """Whether the position is a cross-margined derivative, so that the whole account is its collateral."""
         return self.instrument.kind != "spot" and self.instrument.margin_mode == "cross"
 
     @property

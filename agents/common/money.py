@@ -59,7 +59,7 @@ def to_step(value: Decimal, step: Decimal) -> Decimal:
 
 
 def price_step(price: Decimal, tick: Decimal | None) -> Decimal:
-    """Return the tick size or, if there is none, the last of a price's `PRICE_DIGITS` digits."""
+    """Return the step to which a price is rounded: `tick`, or without one, a unit of its 12th significant digit."""
     return tick or max(CONTEXT.scaleb(ONE, price.adjusted() + 1 - PRICE_DIGITS), FINEST_TICK)
 
 
@@ -90,7 +90,7 @@ def percent_of(value: Decimal, percent: Decimal) -> Decimal:
 
 
 def distance_of(price: Decimal, pct: Decimal, tick: Decimal | None) -> Decimal:
-    """Return `pct` percent of a price as a distance: at the nearest tick, and at least one."""
+    """Return `pct` percent of a price as a positive distance, rounded to the nearest tick and at least one tick."""
     return to_tick(percent_of(magnitude(price), pct), tick)
 
 
@@ -118,5 +118,5 @@ def level_on_tick(price: Decimal | None, tick: Decimal | None, side: int) -> Dec
 
 
 def distance_on_tick(price: Decimal | None, tick: Decimal | None) -> Decimal | None:
-    """Round a distance to the nearest tick, at least one."""
+    """Round the price distance `price` to the nearest tick, and to at least one tick. None stays None."""
     return None if price is None else plain(to_tick(price, tick))

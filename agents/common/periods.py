@@ -37,7 +37,11 @@ class Periods(NamedTuple):
 
 @lru_cache(16)
 def periods_of(calendars: tuple[Calendar | None, ...], length_s: int) -> Periods:
-    """Return the periods of this length for instruments with these calendars. The result must not be changed."""
+    """Return the boundaries of daily, weekly or monthly bars of `length_s` seconds, given each instrument's calendar.
+
+    Intraday bars need no boundaries, and get none. Nor do days and weeks in a market that never closes. The result is
+    shared, and must not be changed.
+    """
     is_months = length_s % MONTH_S == 0
     tables, ranges, count = [np.empty((0, START + 1), np.int64)], {}, 0
     for calendar in dict.fromkeys(calendars):
@@ -48,7 +52,7 @@ def periods_of(calendars: tuple[Calendar | None, ...], length_s: int) -> Periods
 
 
 def bar_periods(book: Book) -> Periods:
-    """Return the periods of a book's own bars."""
+    """Return the calendar boundaries of a book's daily, weekly or monthly bars, for each of its instruments."""
     return periods_of(calendars(book), book.features.bar_s)
 
 
@@ -66,7 +70,10 @@ def always_open() -> Calendar:
 
 
 def first_dates(dates: Ints, length_s: int) -> Ints:
-    """Return the first date of the period in which each of a calendar's trading days lies."""
+    """Return, for each trading date, the first date of the period of `length_s`, such as a week, that contains it.
+
+    Dates are Unix times in seconds.
+    """
     if length_s % MONTH_S == 0:
         months = dates.astype("datetime64[s]").astype("datetime64[M]").astype(np.int64)
         months -= months % (length_s // MONTH_S)
@@ -86,7 +93,7 @@ def _table(calendar: Calendar, length_s: int) -> Ints:
 
 
 def start_of(at: Any, length_s: int) -> Any:  # noqa: ANN401
-    """Round a time, or an array of times, down to a period of fixed length. Weeks begin on Monday."""
+    """Round Unix seconds, a number or an array, down to the start of a period of `length_s`. Weeks begin on Monday."""
     return at - (at - (0 if length_s % WEEK_S else FIRST_MONDAY_S)) % length_s
 
 

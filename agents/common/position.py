@@ -49,7 +49,10 @@ class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
     """Realized PnL less fees. The fee of a fill that reverses the position belongs to the trade that it ends."""
 
     def book(self, event: PositionChanged) -> Decimal | None:
-        """Add a change of the position. If that ends the trade, return its PnL and begin the next."""
+        """Add a position change to the round trip. If it closes or reverses the position, return the PnL after fees.
+
+        Otherwise return None. After a round trip ends, this object tracks the next one.
+        """
         if event.reason in PAYMENTS and (event.reason == "interest" or not self.side):  # no part of this trade
             return None
         pnl = subtract(add(self.pnl, event.realised_pnl), event.fee)

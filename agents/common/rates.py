@@ -27,7 +27,7 @@ _RATE = Context(prec=12, rounding=ROUND_DOWN)
 
 
 class Rates:
-    """How a book converts its foreign currencies. It holds no prices."""
+    """Converts foreign currencies to a book's currency. The caller supplies the prices of the currency pairs."""
 
     def __init__(self, book: Book) -> None:
         """Find the pairs."""
@@ -56,7 +56,7 @@ class Rates:
         return self.foreign.get(index, self.home)
 
     def of(self, currency: str, prices: LastPrices) -> Decimal:
-        """Return what one unit of a currency is worth in the book's; 0 until its pairs have a price."""
+        """Return the value of one unit of `currency` in the book's currency; 0 if a needed pair has no price yet."""
         rate = ONE
         for index, is_inverse in self.legs.get(currency, ()):
             if (price := float(prices[index])) <= 0.0:
@@ -65,11 +65,11 @@ class Rates:
         return _RATE.plus(rate)
 
     def at(self, index: int, prices: LastPrices) -> Decimal:
-        """Return the rate of an instrument's currency."""
+        """Return the exchange rate from the currency of instrument number `index` to the book's; 0 if not yet known."""
         return self.of(self.foreign[index], prices) if index in self.foreign else ONE
 
     def worth(self, balances: Mapping[str, Decimal], prices: LastPrices) -> Decimal:
-        """Return the sum of amounts by currency."""
+        """Return the total value, in the book's currency, of `balances`, which maps currencies to amounts."""
         return total(converted(amount, self.of(currency, prices)) for currency, amount in balances.items())
 
 
@@ -86,7 +86,10 @@ def is_bought_outright(instrument: Instrument, book: Book) -> bool:
 
 
 def unrealised_pnl(held: PositionChanged, multiplier: Decimal, price: Decimal, rate: Decimal) -> Decimal:
-    """Return what an open position has gained at a price and a rate, in the book's currency."""
+    """Return a position's unrealized PnL at `price`, in the book's currency, including exchange-rate gains.
+
+    `rate` is the current exchange rate from the instrument's currency to the book's.
+    """
     units = multiply(held.quantity, multiplier)
     gain = converted(multiply(units, subtract(price, held.average_price)), rate)
     return add(gain, currency_gain(held, multiplier, rate))
@@ -100,5 +103,5 @@ def currency_gain(held: PositionChanged, multiplier: Decimal, rate: Decimal) -> 
 
 
 def converted(amount: Decimal, rate: Decimal) -> Decimal:
-    """Return an amount in the book's currency. It is rounded to 1e-10, so that sums of such amounts are exact."""
+    """Return `amount` times an exchange rate. Unless the rate is 1, it is rounded to 1e-10, so that sums are exact."""
     return amount if rate == ONE else to_step(multiply(amount, rate), COST_STEP)

@@ -70,7 +70,7 @@ RETRY_S = 3600
 
 
 class Denial(msgspec.Struct, frozen=True):
-    """Why new risk is denied: the reason, the limit, its value, and the value that broke it."""
+    """Why the risk checks reject an entry or a wider stop: the reason, the limit, and the value that broke it."""
 
     reason: Reason
     limit: str = ""
@@ -141,5 +141,5 @@ def proposed_again(reason: str) -> When:
 
 
 def retry_bars(bar_s: int) -> int:
-    """Return `RETRY_S` in bars of this length, at least one."""
+    """Return how many bars to wait before a rejected trade is proposed again: those in an hour, and at least one."""
     return max(1, RETRY_S // bar_s)

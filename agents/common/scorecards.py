@@ -23,7 +23,7 @@ Cell = tuple[int, str, str, Timeframe, Regime]
 
 
 def timeframe_index(horizon_ms: int) -> int:
-    """Return the class of a measured horizon, rounded up to minutes, as an index into TIMEFRAMES."""
+    """Return the index in `TIMEFRAMES` of the bucket for a prediction's horizon, rounded up to whole minutes."""
     return bisect_right(_BOUNDS_MIN, -(-horizon_ms // 60_000))
 
 
@@ -52,7 +52,7 @@ class Scorecards(msgspec.Struct):
     """Earliest end of their periods."""
 
     def add(self, outcome: OutcomeMeasured) -> None:
-        """Count an outcome in the week in which it was measured, unless it lacks the details."""
+        """Add a scored prediction to its model's weekly totals. One without a timeframe or a regime is ignored."""
         if outcome.timeframe is None or outcome.regime is None:
             return
         until = outcome.observed_at + (FIRST_MONDAY_NS - outcome.observed_at) % (7 * NS_PER_DAY)

@@ -41,7 +41,7 @@ class SeenEntries(msgspec.Struct):
     older: dict[str, None] = {}
 
     def add(self, event: Event) -> bool:
-        """Remember an entry and return True, unless it was processed recently."""
+        """Remember an input event. Return True if it is new, and False if it duplicates a recent one."""
         name = identity(event)
         if name in self.newer or name in self.older:
             return False

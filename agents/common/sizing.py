@@ -18,7 +18,7 @@ SIDE_OF: dict[str, int] = {"long": 1, "short": -1, "flat": 0}
 
 
 def fill_timeout_s(limits: RiskSettings, bar_s: int) -> int:
-    """Return how long a market entry may take to fill, from the time of its price."""
+    """Return the seconds within which a market entry must fill, counted from the time of the price it was sized on."""
     return max(limits.max_price_age_s, BARS_TO_FILL * bar_s)
 
 

@@ -49,7 +49,10 @@ class Reindex:
         """Saved index to current index, without instruments that have left the book."""
 
     def items(self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
-        """Return `fresh` with the saved item of each instrument that is still in the book."""
+        """Return a list with one item per current instrument: its item in `saved`, or in `fresh` if it is new.
+
+        `saved` is in the order of the snapshot's instruments, and `fresh` in that of the current book.
+        """
         moved = list(fresh)
         for old, now in self.place_of.items():
             moved[now] = saved[old]

@@ -14,14 +14,15 @@ def waits_above(order: OrderRequested) -> bool:
 
 
 def has_reached(order: OrderRequested, level: Decimal, price: Decimal) -> bool:
-    """Return whether a price is at an order's level or beyond it."""
+    """Return whether `price` has reached an order's trigger or limit price `level`, in the direction it waits for."""
     return price >= level if waits_above(order) else price <= level
 
 
 def level_of(order: OrderRequested, first_price: Decimal | None, tick: Decimal | None) -> Decimal | None:
-    """Return an order's trigger, or else its limit. `first_price` is the first fill of the entry that it protects.
+    """Return an order's trigger price, or else its limit price; None if it has neither.
 
-    `tick` is None for an instrument without a tick size.
+    A trigger that is given as a distance is counted from `first_price`, the first fill of the entry that the order
+    protects. `tick` is None for an instrument without a tick size.
     """
     if first_price is None or not order.counts_from_fill:
         return order.trigger_price or order.limit_price

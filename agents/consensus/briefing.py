@@ -13,7 +13,7 @@ from quorum.schemas.voter_inputs import INPUTS
 
 
 def briefed(book: Book, draft: QuestionAsked) -> QuestionAsked:
-    """Return a question with a brief added for each model that has its own role or sees only some of the inputs."""
+    """Return a question with a `Brief` (a change to the prompt) for each model with a role or restricted inputs."""
     briefs = tuple([brief for model in draft.models if (brief := _brief(book, model, draft.prompt))])
     return replace(draft, briefs=briefs)
 

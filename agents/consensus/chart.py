@@ -90,7 +90,7 @@ def learn(desk: Desk, holding: Holding, past: Sequence[Candle]) -> None:
 
 
 def restate(desk: Desk, action: ActionApplied) -> None:
-    """Restate an instrument's candles after a split or a dividend."""
+    """Adjust the candles that are stored for prompts to a split or a dividend. Only a split changes their volume."""
 
     def restated(bar: Candle) -> Candle:
         new = bar.of_shares(action.factor)
@@ -131,7 +131,10 @@ def latest(desk: Desk, holding: Holding, name: str) -> list[Reading]:
 
 
 def readings_in(series: Mapping[str, Published], name: str, k: int, key: str, now: int) -> list[Reading]:
-    """Return the latest numbers for the instrument `key`, which has index `k`, as known at `now`, oldest first."""
+    """Return the values of the external series `name` that a prompt needs, as known at `now` in ns, oldest first.
+
+    They are those for the whole market, and for the instrument with the id `key` and the index `k`.
+    """
     if (rows := series.get(name)) is None:
         return []
     known = rows.instrument[: rows.observed_at.searchsorted(now, "right")]

@@ -32,13 +32,16 @@ ALERT_EVERY_NS = 60 * NS_PER_MIN
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Drop the waiting questions if the voters or the instruments have changed."""
+    """Drop the questions that wait for a document search, if new settings change the voting or the instruments."""
     if (voting_setup(before), before.instruments) != (voting_setup(desk.book), desk.book.instruments):
         desk.voting.documents.open, desk.voting.documents.due = {}, NEVER
 
 
 def search(desk: Desk, draft: QuestionAsked) -> None:
-    """Keep a question, and request passages for each of its instruments."""
+    """Hold a question back from the models, and request a search of the document library for each of its instruments.
+
+    The search may take a third of the time until the question's deadline.
+    """
     state, now = desk.voting.documents, desk.now
     until = now + (draft.deadline_at - now) // 3
     queries = {part.instrument: _situation(desk, part) for part in draft.prompt if type(part) is PricePart}
@@ -67,7 +70,11 @@ def _situation(desk: Desk, price: PricePart) -> str:
 
 
 def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
-    """Add the passages that pass the checks, and ask once every instrument of the question has its own."""
+    """Store the passages that a document search found, and ask the models once all searches of the question are done.
+
+    A passage is dropped with an alert if it is newer than the question, is from an unlisted source, or looks like a
+    prompt injection.
+    """
     waiting, settings = desk.voting.documents.open.get(event.question), desk.book.documents
     if not (waiting and settings) or waiting.found.get(event.key, ()) is not None:
         return

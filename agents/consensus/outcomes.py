@@ -63,7 +63,10 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
 
 
 def measure_due(desk: Desk) -> list[OutcomeMeasured]:
-    """Measure the predictions whose horizon has ended, the oldest first."""
+    """Score the predictions whose horizon has ended against the price, and return their outcomes, oldest first.
+
+    This also publishes the weekly summaries that are due.
+    """
     state, over = desk.voting.outcomes, list[Prediction]()
     if desk.now < state.due:
         return []

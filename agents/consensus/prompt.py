@@ -25,7 +25,10 @@ HOLD_CLOSES = "HOLD closes a position that is open."
 
 
 def instruction_of(book: Book) -> InstructionPart:
-    """Return the instruction that a book's questions begin with. A custom prompt's text includes its slots."""
+    """Return the instruction that opens a book's prompts: the built-in one, or the whole text of a custom prompt.
+
+    A custom prompt's placeholders are not yet filled in.
+    """
     analysts = book.analysts
     closes = book.strategy.hold_exits and book.strategy.mode != "advisory"
     text = INSTRUCTION.replace("{hold}", HOLD_CLOSES if closes else HOLD_KEEPS)

@@ -49,7 +49,7 @@ FEED_START_NS = 5 * NS_PER_MIN
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Restart the schedule if its times have changed, or if the book has only now begun to ask models."""
+    """Restart the schedule of questions to the models if new settings change its times, or first turn voting on."""
     state = desk.voting.questions
     if _timing(before) != _timing(desk.book):
         state.schedules = {}

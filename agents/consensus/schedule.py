@@ -18,7 +18,7 @@ FIRST_MONDAY_NS = 4 * NS_PER_DAY
 
 
 def next_question(book: Book, calendar: Calendar | None, earliest: int) -> int:
-    """Return the time of the first scheduled question from `earliest` on, in ns."""
+    """Return the first time at or after `earliest` at which the models are scheduled to be asked, in ns."""
     every = book.analysts.every_min * NS_PER_MIN
     boundary = -(-earliest // every) * every
     if calendar is None:

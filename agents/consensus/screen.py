@@ -76,6 +76,9 @@ def _ask_others(desk: Desk, request: QuestionAsked) -> None:
 
 
 def ends_question(verdict: VerdictGiven, request: Question, min_confidence: float) -> bool:
-    """Return whether the screening model's verdict is on time, and is an abstention or a confident HOLD."""
+    """Return whether the screening model's verdict makes it unnecessary to ask the other models.
+
+    That is so if it came in time, and is an abstention or a HOLD with at least `min_confidence`.
+    """
     is_sure = not verdict.confidence or verdict.confidence >= min_confidence
     return verdict.action == "HOLD" and is_sure and verdict.observed_at <= request.deadline_at

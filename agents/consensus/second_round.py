@@ -39,7 +39,10 @@ def begin_if_answered(desk: Desk, question_id: str) -> Sequence[Result]:
 
 
 def begin_overdue(desk: Desk) -> Sequence[Result]:
-    """End the first rounds whose time is up."""
+    """End each first round of voting whose deadline has passed, and start a second round where it is needed.
+
+    Return the results of the votes that this decides.
+    """
     over = [key for key, asked in desk.voting.first_rounds.asked.items() if asked.deadline_at <= desk.now]
     return [result for key in over for result in _begin(desk, key)]
 

@@ -18,10 +18,11 @@ MOST_SOURCES = 3
 
 
 def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
-    """Return the most relevant stories, newest first, and the number of new texts that they leave out.
+    """Select the news stories for a prompt about an instrument. Return them, and the number of unread texts left out.
 
-    Old stories get only the places that new ones leave empty. A story shows its first text, so that nobody can
-    replace it by copying its headline.
+    A story is a group of texts about the same event. The most relevant are chosen, and listed newest first. Stories
+    from before the last question are added only if the new ones do not fill `text.max_texts`. A story quotes its first
+    text, so that nobody can replace it by copying its headline.
     """
     prompt, most = desk.book.analysts.prompt, desk.book.text.max_texts
     if not most or (prompt and "texts" not in prompt.shows):

@@ -103,7 +103,10 @@ def strike(desk: Desk, event: ModelStageChanged) -> Sequence[Result]:
 
 
 def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
-    """Count a vote, or record that a model gave no usable answer."""
+    """Record a model's answer or failure in its open question, and return the results of any votes that this ends.
+
+    A late or repeated answer is ignored.
+    """
     if event.model == desk.book.analysts.screen and event.question in desk.voting.consensus.screening:
         desk.voting.consensus.screening[event.question] = event
         return ()
@@ -142,14 +145,21 @@ def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuesti
 
 
 def is_disputed(desk: Desk, question: OpenQuestion, taken: list[Vote], again: Sequence[str]) -> bool:
-    """Return whether these votes differ, and new answers from the models `again` could change the result."""
+    """Return whether a second round of voting is worthwhile: the first-round votes `taken` are enough, but disagree.
+
+    It is not if the votes of the models outside `again`, which would not be asked again, already decide the result.
+    """
     differ = any((vote.action, vote.weights) != (taken[0].action, taken[0].weights) for vote in taken)
     is_settled = not question.universe and _agreeing(desk, [vote for vote in taken if vote.model not in again])
     return differ and _suffice(desk, taken) and not is_settled
 
 
 def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Sequence[Result]:
-    """Stop waiting for silent models, and await new votes from those in `again`. If it is empty, count the votes."""
+    """End the first round of voting on a question, and wait for second answers from the models in `again`.
+
+    Other models that have not answered count as failed. Return the results of any votes that this ends. If `again` is
+    empty, the question is decided now.
+    """
     question = desk.voting.consensus.open[question_id]
     question.votes = {vote.model: None if vote.model in again else vote for vote in _all_votes(question, SILENT)}
     question.round = "second" if again else "only"
@@ -157,7 +167,7 @@ def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Seque
 
 
 def close_overdue(desk: Desk) -> Sequence[Result]:
-    """Close every question whose deadline has passed."""
+    """Decide each question whose deadline has passed with the votes that have arrived, and return the results."""
     now = desk.now
     if now < desk.voting.consensus.due:
         return ()

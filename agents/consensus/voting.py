@@ -63,7 +63,10 @@ def follow_row(desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle])
 
 
 def restate(desk: Desk, action: ActionApplied) -> None:
-    """Keep a split or a dividend from counting as a move for or against a voter."""
+    """Adjust the prices in the voting state for a split or a dividend, so that it is not scored as a price move.
+
+    A split also drops the instrument's questions that still wait for a document search.
+    """
     state, key = desk.voting, action.key
     if asked := state.questions.asked.get(key):
         state.questions.asked[key] = asked[0], asked[1] * action.factor

@@ -29,7 +29,7 @@ def _cutoff(order: Order) -> int:
 
 
 def is_due(state: State, inst: InstrumentState, order: Order) -> bool:
-    """Return whether an order may be sent now, to its auction or to the market."""
+    """Return whether an order may be sent now: its earliest send time has come, or it can join its auction."""
     return order.request.place_from <= state.now or may_join(state, inst, order)
 
 

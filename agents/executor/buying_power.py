@@ -18,7 +18,10 @@ AMPLE = 2
 
 
 def available(state: State, side: Side) -> Decimal:
-    """Return the notional that an entry may have. It is infinite if the venue states no buying power."""
+    """Return the largest notional that the broker's buying power allows for an entry; infinite if it reports none.
+
+    A short sale reserves more than its notional, so the result is lower for `sell`.
+    """
     if state.buying_power is None:
         return UNLIMITED
     return state.buying_power if side == "buy" else state.buying_power / SHORT_RESERVE

@@ -58,7 +58,11 @@ BESIDE_OWNER = "the account's owner has an open order here, for which the venue 
 
 
 def settle(state: State, inst: InstrumentState) -> None:
-    """Withdraw entries whose stop or target has triggered, and end those that are over or can never be sent."""
+    """Update the status of an instrument's entry orders, without calling the venue.
+
+    An entry is marked for canceling if its stop or take-profit has triggered. One with no order open at the venue is
+    ended if it is finished, too late or not allowed. A waiting stop entry is accepted, and its trigger is checked.
+    """
     for order in [each for each in inst.orders.values() if each.role == "entry"]:
         for other in inst.orders.values():
             if other.is_triggered and other.lot == order.lot:

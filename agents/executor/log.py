@@ -102,7 +102,10 @@ def accept(state: State, order: Order, venue_order: str = "") -> None:
 
 
 def end(state: State, order: Order, kind: type[OrderCanceled | OrderRejected | OrderExpired], reason: str = "") -> None:
-    """End an order. One that was accepted can no longer be rejected, and is canceled instead."""
+    """Log that one of the book's orders has been canceled, been rejected or expired, as the event class `kind` says.
+
+    A rejection of an order that was already accepted is logged as a cancel.
+    """
     if kind is OrderRejected and order.is_accepted:
         kind = OrderCanceled
     name, why = order.request.id, {} if kind is OrderExpired else {"reason": as_name(reason)}
@@ -243,7 +246,10 @@ def turn_day(state: State, now: int) -> None:
 
 
 def margined_cost(state: State) -> Decimal:
-    """Return the cost of perpetual positions, which the book takes from its cash and a venue does not."""
+    """Return the total entry cost of the open perpetual positions.
+
+    The book deducts that cost from its cash and the venue does not, so their cash balances differ by this amount.
+    """
     return total(inst.cost for inst in state.instruments.values() if inst.market.kind == "perpetual")
 
 

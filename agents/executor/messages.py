@@ -40,7 +40,7 @@ class Find(Struct, frozen=True):
 
 
 class Identify(Struct, frozen=True):
-    """Read the client id of an order that has traded."""
+    """Ask the venue for the client order id of an order that has traded, given the venue's own id for it."""
 
     instrument: str
     venue_order: str

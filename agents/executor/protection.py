@@ -62,7 +62,7 @@ MIN_GROWTH = Decimal("0.1")
 
 
 class Cover(NamedTuple):
-    """The quantity that a stop or target must close, and its trigger."""
+    """A stop or a take-profit, with the quantity that it must close and its trigger price."""
 
     order: Order
     quantity: Decimal

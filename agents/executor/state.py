@@ -149,22 +149,25 @@ class Order(Struct, eq=False):
 
     @property
     def may_rest(self) -> bool:
-        """Whether a stop can be placed at the venue, unless a closing order needs its place."""
+        """Whether this stop may be placed at the venue: it has not triggered, or the price is not past its trigger."""
         return not self.is_triggered or not self.passed_at
 
     @property
     def is_market_exit(self) -> bool:
-        """Whether it closes at any price."""
+        """Whether this is a market order to reduce the position. Stops and take-profits do not count."""
         return self.role == "exit" and self.request.order_type == "market"
 
     @property
     def is_limit_exit(self) -> bool:
-        """Whether it closes only at its limit or better."""
+        """Whether this is a limit order to reduce the position. Stops and take-profits do not count."""
         return self.role == "exit" and self.request.order_type == "limit"
 
     @property
     def place_by(self) -> int:
-        """Latest time to send it. A stop entry only has to be accepted by its `place_by`."""
+        """The deadline for sending this entry to the venue, in ns.
+
+        It is `NEVER` for other orders, for an entry without a deadline, and for a stop entry that was accepted.
+        """
         is_timed = self.role == "entry" and not (self.request.is_stop_entry and self.is_accepted)
         return (is_timed and self.request.place_by) or NEVER
 
@@ -232,12 +235,12 @@ class Placed(Struct, eq=False):
 
     @property
     def is_close(self) -> bool:
-        """Whether it reduces the position at once, and never rests."""
+        """Whether this is a market or immediate-or-cancel order that reduces the position, outside an auction."""
         return self.is_immediate and self.order.role != "entry"
 
     @property
     def is_lost_close(self) -> bool:
-        """Whether it was sent to close at once, and the venue does not show it."""
+        """Whether this is a market or immediate-or-cancel exit that was sent, but that the venue shows no record of."""
         return self.is_close and (self.is_unseen or self.status == "missing")
 
     @property
@@ -247,12 +250,12 @@ class Placed(Struct, eq=False):
 
     @property
     def left(self) -> Decimal:
-        """Quantity that has not been booked."""
+        """The order's quantity minus the fills that have been booked so far."""
         return self.placement.quantity - self.booked
 
     @property
     def is_immediate(self) -> bool:
-        """Whether it trades or ends at once."""
+        """Whether the order never rests: it is immediate-or-cancel, or a market order outside an auction."""
         is_market = self.placement.order_type == "market" and not self.is_in_auction
         return is_market or self.placement.time_in_force == "ioc"
 
@@ -265,12 +268,12 @@ class Placed(Struct, eq=False):
 
     @property
     def is_in_auction(self) -> bool:
-        """Whether it rests until the open or the close."""
+        """Whether the order is for the opening or the closing auction."""
         return self.placement.is_for_auction
 
     @property
     def is_steady(self) -> bool:
-        """Whether it rests at the venue, with all known fills booked."""
+        """Whether the order is open at the venue, and every fill that the venue has reported for it is booked."""
         return self.status == "open" and self.reported <= self.booked
 
 
@@ -282,7 +285,7 @@ class Lot(Struct):
 
 
 class Sighting(Struct, frozen=True):
-    """A trade that is not booked yet, and when it was first listed."""
+    """A fill from the venue's trade list that is not booked yet, with the time at which the executor first saw it."""
 
     trade: TradeReport
     at: int
@@ -400,7 +403,7 @@ class InstrumentState(Struct):
         return [placed for placed in self.live.values() if placed.order is order]
 
     def known(self, placement: str) -> Placed | None:
-        """Return a live or recent placement by its client order id."""
+        """Return the open or recently ended venue order whose client order id is `placement`, or None."""
         return self.live.get(placement) or self.past.get(placement)
 
     def unlisted(self, placed: Placed) -> Decimal:
@@ -424,7 +427,10 @@ class InstrumentState(Struct):
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged, *seen)))
 
     def pass_over(self, book: str, placed: Placed) -> None:
-        """Advance the counter of unlogged stop ids past this order, and past known orders that follow it."""
+        """Mark the client id of a stop that was placed during an outage of the log as used.
+
+        Such ids are numbered in sequence. If `placed` has the next one, the counter advances past all that are known.
+        """
         stop, series = placed.order, series_of(placed.placement.id)
         if stop.is_unlogged(series) and placed.placement.id == stop.unlogged_id(book, series):
             while self.known(stop.unlogged_id(book, series)):
@@ -436,13 +442,21 @@ class InstrumentState(Struct):
         return [s for s in stops if s.lot in self.lots or s.placements or s.is_ended or not s.request.protects]
 
     def trigger(self, order: Order) -> None:
-        """Have a stop or target close at market, whatever has failed so far."""
+        """Mark a stop or a take-profit as triggered, so that it closes its quantity with a market order.
+
+        Its retry delay is cleared, and the position is checked at the venue again.
+        """
         order.is_triggered, order.failures, order.retry_at = True, 0, 0
         self.doubt()
         self.count_again()
 
     def watch(self, order: Order, level: Decimal, now: int) -> bool:
-        """Return whether a fresh quote has reached an order's level, and keep its `passed_at` up to date."""
+        """Return whether a fresh quote has reached `level`, which is an order's trigger or limit price.
+
+        Quotes outside trading hours do not count, except for a stop at a venue that has no stop orders.
+        `order.passed_at` records since when the level has been reached. When it is first reached, the position is
+        checked at the venue again.
+        """
         calendar = None if order.role == "stop" and not self.market.has_stops else self.calendar
         if calendar and any(calendar.opens_at(at) > at for at in (now, self.quoted_at)):
             order.passed_at = 0
@@ -472,7 +486,7 @@ class InstrumentState(Struct):
 
     @property
     def listed_at(self) -> int:
-        """When the open orders were last listed, or long ago if that list is in doubt."""
+        """When the venue's open orders were last fetched, in ns; negative if they must be fetched again at once."""
         return self.orders_at - POLL_NS
 
     @property
@@ -486,7 +500,7 @@ class InstrumentState(Struct):
 
     @property
     def lost_closers(self) -> list[Order]:
-        """The orders that were sent to close at once, and that the venue does not show."""
+        """The book's orders whose market or immediate-or-cancel exit was sent, but cannot be found at the venue."""
         return [placed.order for placed in self.live.values() if placed.is_lost_close]
 
     @property
@@ -501,7 +515,7 @@ class InstrumentState(Struct):
 
     @property
     def is_reachable(self) -> bool:
-        """Whether the venue answers questions about the instrument."""
+        """Whether the venue lists the instrument, and the reconciliation's queries about it are not failing."""
         return self.is_listed and not self.failing_since
 
     @property
@@ -528,7 +542,10 @@ class InstrumentState(Struct):
 
     @property
     def has_unknown_closer(self) -> bool:
-        """Whether an order that the log lacks may close the position, so that another could reverse it."""
+        """Whether an order of ours that is missing from the log may be open at the venue, and may close the position.
+
+        A second closing order could then reverse the position. The result is False if reduce-only prevents that.
+        """
         if self.forgotten is None:  # a list that cannot be read must not keep the position open
             return not (self.is_guarded or self.failing_since)
         return not self.is_guarded and any(self.closable(order.side) for order in self.forgotten)
@@ -545,7 +562,7 @@ class InstrumentState(Struct):
 
     @property
     def is_steady(self) -> bool:
-        """Whether nothing is under way that could change the position unnoticed."""
+        """Whether the position is up to date: all known trades are booked, and no order is in flight or in doubt."""
         return not (self.is_stale or self.unbooked) and all(placed.is_steady for placed in self.live.values())
 
 
@@ -560,7 +577,7 @@ class Difference(Struct, frozen=True):
 
 
 class Inventory(Struct, frozen=True):
-    """The holdings and open orders that the venue has shown in the book's instruments, in words."""
+    """Descriptions of the holdings and open orders seen at the venue, divided into the book's and other people's."""
 
     at: int = 0
     """When the first of its reads was due."""
@@ -645,11 +662,11 @@ class State(Struct):
 
     @property
     def lasting(self) -> list[Difference]:
-        """The differences that have been reported and are still there."""
+        """The mismatches between the book and the venue that the last two or more reconciliations have all found."""
         return [each for each, rounds in self.differences.items() if rounds > 1]
 
     def is_known_to_fail(self, command: Command) -> bool:
-        """Return whether a call is about an instrument that fails while the venue answers otherwise."""
+        """Return whether a venue call concerns an instrument that the venue does not list, or whose queries fail."""
         inst = self.instruments.get(instrument_of(command))
         return inst is not None and not inst.is_reachable
 
@@ -659,9 +676,12 @@ class State(Struct):
         return backoff.failures if backoff and backoff.put_off_at else 0
 
     def recheck_markets(self, after_ns: int = 0) -> None:
-        """Have the trading filters read again, once their last reading is this old."""
+        """Schedule a new fetch of the venue's lot sizes, ticks and minimums, at most `after_ns` after the last one."""
         self.markets_at = min(self.markets_at, self.markets_read_at + after_ns)
 
     def again_at(self, since: int) -> int:
-        """Return when to ask again about something that has been pending since a time: soon at first, then rarely."""
+        """Return when to poll the venue again for something that has been pending since `since`, in ns.
+
+        The wait is half of the time that it has been pending, but at least half a second and at most `POLL_NS`.
+        """
         return self.now + min(max((self.now - since) // 2, NS_PER_S // 2), POLL_NS)

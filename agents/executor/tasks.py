@@ -50,7 +50,7 @@ class Task(NamedTuple):
 
     @property
     def instrument(self) -> str:
-        """The instrument that it concerns, if any."""
+        """The id of the instrument that the call concerns; empty if it concerns the whole account."""
         if isinstance(self.what, list):
             return self.what[0].order.request.instrument
         return self.what.placement.instrument if isinstance(self.what, Placed) else instrument_of(self.what)

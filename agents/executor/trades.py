@@ -160,7 +160,10 @@ def fill_id(state: State, inst: InstrumentState, trade: str) -> str:
 
 
 def record_attached(state: State, inst: InstrumentState, entry: Placed, quantity: Decimal) -> None:
-    """Record the stop that is attached to an entry, if any, as sent. It is then looked up like any other."""
+    """Log the stop that was sent attached to an entry as a separate venue order, so that its status is tracked.
+
+    Nothing is logged if the entry has no attached stop, or if that stop is already known.
+    """
     stop, name = entry.stop, entry.placement.stop_id
     if stop and not inst.known(name) and (not stop.is_ended or stop.request.id in inst.ended_stops):
         start(state, Draft(stop, "stop", quantity, trigger_price=entry.placement.stop_price), name, state.now)
@@ -185,8 +188,9 @@ def to_attribute(state: State, inst: InstrumentState) -> Iterator[str]:
 
 
 def to_count(state: State, inst: InstrumentState) -> Iterator[Command]:
-    """Yield the query that tells whether an outside sale took the book's coins, or other coins that were just
-    deposited.
+    """Yield the next venue query, for balances or trades, that is needed to attribute a sale made outside Quorum.
+
+    The queries show whether the sale took the book's coins, or other coins that had just been deposited.
     """
     if any(_needs_count(state, inst, seen) for seen in inst.unbooked.values()):
         if inst.held_turn < max(seen.turn for seen in inst.unbooked.values()):

@@ -233,9 +233,10 @@ def size_late_reduction(desk: Desk, holding: Holding) -> None:
 
 
 def reduced_to(holding: Holding, size: float) -> Decimal:
-    """Return the quantity to keep when a position is reduced to `size`.
+    """Return the quantity to keep when a position is reduced to `size`, which is in the unit of the strategy's target.
 
-    Neither the part that is closed nor the part that is kept may be below the venue's minimum.
+    Neither the part that is closed nor the part that is kept may be below the venue's minimum order size. If that
+    leaves nothing to close, the whole quantity is kept.
     """
     held_size, held = kept(holding, holding.goal.side)
     if not size or size >= held_size:

@@ -190,7 +190,7 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
 
 
 def void_votes(desk: Desk, change: ModelStageChanged) -> None:
-    """Drop every vote that rests on a model which no longer votes. Positions stay."""
+    """Discard each stored consensus that was supported by a model which has now lost its vote. Positions are kept."""
     for holding in desk.listed:
         if holding.signal.vote and is_voided(holding.signal.vote, change):
             holding.signal.vote = None

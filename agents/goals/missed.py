@@ -12,7 +12,11 @@ MISSED = "an entry was missed"
 
 
 def would_open(desk: Desk, holding: Holding, side: int) -> bool:
-    """Return whether a live book has no position or entry on a side, although no vote or operator forbids one."""
+    """Return whether a live book is free to open a long (`side` 1) or short (-1), but has no such position or entry.
+
+    It is not free if the models' vote, an operator or the calendar forbids the entry, or if the instrument cannot be
+    shorted. Circuit breakers are ignored.
+    """
     if not desk.began_at or holding.reach(side) or (side < 0 and not holding.is_shortable):
         return False
     constraints = (desk.breakers.constraints | holding.constraints).values()

@@ -70,12 +70,16 @@ class OpenPosition(NamedTuple):
         return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
 
     def step(self) -> Decimal:
-        """Return the least distance by which the stop moves."""
+        """Return the smallest price distance by which an exit rule may move the stop, from `exits.min_step_atr`."""
         step = self.atrs(self.settings.min_step_atr)
         return step if self.position.atr else max(step, abs(self.position.first_price) * UNMEASURED_STEP)
 
     def part(self, quantity: Decimal) -> Decimal:
-        """Return a quantity to close, cut so that the stop can still trade the rest; 0 if it is too small itself."""
+        """Return how much of `quantity` a partial exit can close, in whole lots.
+
+        The rest of the position must stay above the venue's minimum order size, so that its stop can still trade.
+        Return 0 if the part itself would be below that minimum.
+        """
         lot, least = self.instrument.lot_size, self.instrument.min_notional / self.instrument.multiplier
         price = abs(self.price)
         rest = max(lot, least / min(price, abs(self.stop) or price))
@@ -148,13 +152,13 @@ def _trail(current: OpenPosition, trigger: Decimal, stop: Decimal) -> Tighten:
 
 
 def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
-    """Move the stop to where the trade loses nothing."""
+    """Yield a request to move the stop to the break-even price after fees, once the position has gained `gain` ATRs."""
     if (stop := current.on_tick(current.break_even)) > current.stop:
         yield Tighten(max(current.after_gain(gain), stop + current.step()), stop, "break_even_stop")
 
 
 def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
-    """Close a position whose time is up."""
+    """Yield a request to close the position once it has been open for `minutes` of trading time."""
     due = current.clock.after(current.position.opened_at, minutes * NS_PER_MIN)
     yield Close(NO_PRICE, f"the position has been open for {minutes} minutes", due, "time_exit")
 

@@ -208,7 +208,10 @@ def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
 
 
 def follow_cash_out(desk: Desk, holding: Holding, side: int) -> None:
-    """End a position that a corporate action has paid out in cash. An entry that is still working opens a new one."""
+    """Update the wanted position after a corporate action has replaced the whole position with cash.
+
+    The book stops wanting that `side`, unless an entry order is still open. Its fill then starts a new round trip.
+    """
     if holding.reach(side):
         holding.trade = None
     else:

@@ -57,8 +57,10 @@ def is_too_small(holding: Holding, quantity: Decimal, price: Decimal) -> bool:
 
 
 def kept(holding: Holding, side: int) -> tuple[float, Decimal]:
-    """Return the position on one side, as the strategy's size and as a quantity; zeros if it is flat or being stopped
-    out.
+    """Return the long (`side` 1) or short (-1) position as (size in the unit of the strategy's target, quantity).
+
+    Both are 0 if there is no such position, or if it is being stopped out. During a futures roll, the quantity is the
+    one that is being rolled.
     """
     trade = holding.trade
     if trade is None or trade.side != side or trade.ended_by:
@@ -198,7 +200,11 @@ def _yearly_volatility(desk: Desk, holding: Holding) -> float | Denial:
 
 
 def loss_at_stop(desk: Desk, holding: Holding, side: int, entry: Decimal, stop: Trigger | None) -> float | Denial:
-    """Return how much of the price is lost from an entry to its stop, with the fees and slippage of both fills."""
+    """Return the loss per unit, as a price distance, if a position entered at the price `entry` is stopped out.
+
+    It includes the fees and slippage of both fills. Without a stop, a distance of `UNSTOPPED_ATR` ATRs is assumed.
+    Return a denial if the ATR is based on too few bars, or is almost 0.
+    """
     atr = holding.market.atr
     if stop is None:
         distance = UNSTOPPED_ATR * atr

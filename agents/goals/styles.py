@@ -29,7 +29,11 @@ def start_of(desk: Desk, holding: Holding, schedule: Schedule, step: int) -> int
 
 
 def price(desk: Desk, holding: Holding, entry: Missing) -> bool:
-    """Set an entry's limit, or none if it is to cross the spread. Return False if no order is sent now."""
+    """Set the limit price of the next order of an entry that is worked in timed steps, and return whether to send it.
+
+    The limit is `execution.offset_bps` better than the market price. After the last step, or if the price has run too
+    far, the limit is removed so that the order crosses the spread, or the entry is given up, as `execution.then` says.
+    """
     settings, schedule, side = desk.book.execution, entry.leg.schedule, entry.leg.side
     near = moved_by_bps(exact(holding.market.price), -side * settings.offset_bps)
     entry.limit = limit = level_on_tick(near, holding.instrument.at(desk.now).tick_size, -side)

@@ -22,7 +22,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 
 
 def vote_on(desk: Desk, holding: Holding) -> ConsensusReached | None:
-    """Return the last consensus, unless it has expired."""
+    """Return the models' latest consensus on an instrument; None if there is none, or if it has expired."""
     signal = holding.lead.signal
     return signal.vote if desk.now < signal.vote_ends_at else None
 
@@ -115,9 +115,10 @@ def awaited_until(desk: Desk, holding: Holding) -> int:
 
 
 def expected_weights(desk: Desk) -> dict[str, float]:
-    """Return the weights that the book will have at the last prices, once its rebalance is done.
+    """Return the portfolio weights that the book will have once its current rebalance is done, at the last prices.
 
-    An increase that a halt or a refusal holds up does not count, or each vote for no change would renew it.
+    An increase that is blocked by a halt or a rejection is left out. Otherwise every vote to keep the weights unchanged
+    would request that increase again.
     """
     equity, weights = abs(float(desk.equity())) or 1.0, {}
     for name, holding in sorted(desk.holdings.items()):

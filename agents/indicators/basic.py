@@ -39,7 +39,7 @@ def sign_of(value: float) -> float:
 
 @indicator
 def ratio(bar: Bar, last: float, above: float, below: float, otherwise: float) -> float:
-    """A quotient, or `otherwise` if the divisor is 0."""
+    """The indicator `above / below`, which has the value `otherwise` when `below` is 0."""
     return above / below if below else otherwise
 
 

@@ -16,7 +16,7 @@ _OPERATORS = {ast.Add: operator.add, ast.Sub: operator.sub, ast.Mult: operator.m
 
 
 def series_of(text: str) -> Series:
-    """Return the series that a text builds from Quorum's indicators. Raises ValueError with the reason."""
+    """Parse an indicator expression, such as `rsi(14)` or `macd().line`. Raises ValueError if it is invalid."""
     try:
         found = _value(ast.parse(text.strip(), mode="eval").body)
     except (SyntaxError, RecursionError):

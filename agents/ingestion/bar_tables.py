@@ -12,7 +12,7 @@ from quorum.schemas.book.book import Book
 
 
 class BarTable:
-    """Closes bars exactly as the book would. Each frame continues the one before."""
+    """Aggregates consecutive batches of market events into bars, exactly as the running book would."""
 
     def __init__(self, book: Book) -> None:
         self.desk = Desk(book)
@@ -20,7 +20,11 @@ class BarTable:
         self.desk.measures_bars = False
 
     def add(self, frame: Frame) -> Floats:
-        """Return the bars that a frame closes, with the columns of `series.bars`."""
+        """Process the next batch of market events, and return the bars that it completes, one per row.
+
+        The columns are open, high, low, close, volume, opening time in seconds, the instrument's index, and the row of
+        `frame` that completed the bar.
+        """
         desk = self.desk
         bars = (
             (bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start, row[1], i)

@@ -72,7 +72,10 @@ def extend(
 
 
 def add_part(market: Market, part: Candle, source: int, calendar: Calendar | None, bar_s: int) -> list[Candle]:
-    """Aggregate a tick or a bar into bars of the book's own length, and return those that it completes."""
+    """Aggregate a tick or a shorter bar (`part`) into bars of `bar_s` seconds, and return those that it completes.
+
+    `source` says whether it is a shorter bar, a quote or a trade. Only the best source that is delivering data is used.
+    """
     if source == FROM_SHORTER_BARS:
         if bar_s % (part.end - part.start) or part.start < market.parts_until:
             return []

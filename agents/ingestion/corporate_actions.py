@@ -17,7 +17,11 @@ def is_delisted(holding: Holding) -> bool:
 
 
 def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied | None:
-    """Return the effects of an action. There are none if it is repeated or cannot be applied; an alert says why not."""
+    """Adjust an instrument's price and indicators for a corporate action, and return the `ActionApplied` to book.
+
+    Return None if the action is a duplicate, predates the book's data, or concerns a derivative or a delisted
+    instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
+    """
     market, name = holding.market, holding.name
     is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
     is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)

@@ -92,7 +92,7 @@ def learn(desk: Desk, market: Market, bars: Iterable[Candle]) -> None:
 
 
 def scale(market: Market, factor: float) -> None:
-    """Multiply the indicators that are prices or distances by a factor."""
+    """Multiply the built-in indicators that are in price units, such as the ATR, by `factor`, as after a split."""
     for name in _IN_MONEY:
         setattr(market, name, getattr(market, name) * factor)
 
@@ -103,7 +103,7 @@ def bars_needed(book: Book) -> int:
 
 
 def measured_atr(desk: Desk, holding: Holding) -> Decimal:
-    """Return the ATR, or 0 if it rests on too few bars or the price stands still."""
+    """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
     market, tick = holding.lead.market, float(holding.instrument.tick_size or 0)
     return (
         exact(market.atr) if market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick else ZERO

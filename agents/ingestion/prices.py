@@ -15,7 +15,10 @@ from quorum.schemas.zones import DAY_S
 
 
 def record_row(desk: Desk, holding: Holding, row: Row) -> Sequence[Candle]:
-    """Note a market event's price, unless it is a repeated bar. Return the bars that the event closes."""
+    """Update an instrument's price, bars and built-in indicators with a bar, a trade or a quote.
+
+    Return the bars of the book's own length that it completes. A bar for a period that has already closed is not used.
+    """
     kind, _, number, occurred_at, observed_at, values, _, _ = row
     market, bar_s = holding.market, desk.bar_s
     closed: Sequence[Candle]

@@ -57,7 +57,11 @@ class History:
         stored.count, stored.facts, stored.vectors = stored.count + 1, self._facts[kept], self._columns.T[kept]
 
     def near(self, vector: bytes, since: int, most: int, within: int) -> list[tuple[PastTrade, int]]:
-        """Return the nearest trades that closed at `since` or later, with their squared distances. See `nearest`."""
+        """Return up to `most` past trades whose market conditions are nearest to `vector`, with squared distances.
+
+        The nearest comes first. Trades that closed before `since`, in ns, or whose squared distance is above `within`,
+        are left out.
+        """
         oldest = self._end - len(self)
         first = self._end - self.count_since(since)
         found = nearest(self._columns, first, self._end, np.frombuffer(vector, np.int8), most, within)

@@ -77,7 +77,7 @@ def pass_time(desk: Desk) -> None:
 
 
 def review_now(desk: Desk) -> None:
-    """Review the trades at an operator's request."""
+    """Search the closed trades for losing patterns at an operator's request. Refuse if `lessons.learn` is off."""
     if desk.book.lessons.learn:
         _review(desk)
     else:

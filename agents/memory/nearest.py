@@ -12,9 +12,10 @@ from quorum.agents.common.frame import Ints
 
 
 def nearest(columns: NDArray[np.int8], lo: int, hi: int, query: NDArray[np.int8], most: int, within: int) -> Ints:
-    """Return the index and squared distance of up to `most` columns in [lo, hi), nearest first; in a tie, the later.
+    """Find the `most` vectors nearest to `query` among `columns[:, lo:hi]`, where each column is one vector.
 
-    Those at a squared distance above `within` are left out.
+    Return rows of (column index, squared distance), nearest first; in a tie, the later column comes first. Vectors
+    whose squared distance is above `within` are left out.
     """
     gaps = columns[:, lo:hi].astype(np.int32) - query[:, None]
     squared = (gaps * gaps).sum(axis=0)

@@ -24,7 +24,7 @@ from quorum.schemas.events.verdicts import PricePart
 
 
 def history_of(desk: Desk) -> History:
-    """Return the closed trades."""
+    """Return the book's recent closed trades, in the form that can be searched for similar entries."""
     return desk.derived(_history)
 
 
@@ -53,7 +53,7 @@ def similar_trades(desk: Desk, holding: Holding, side: int) -> tuple[Neighbour, 
 
 
 def with_similar_trades(desk: Desk, holding: Holding, price: PricePart) -> PricePart:
-    """Return a question's market data with the closed trades that are most similar to a long and to a short entry."""
+    """Return a prompt's price section with the past trades added that most resemble a long and a short entry now."""
     longs, shorts = (similar_trades(desk, holding, side) for side in (1, -1))
     return replace(price, similar_longs=longs, similar_shorts=shorts)
 

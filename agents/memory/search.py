@@ -52,7 +52,7 @@ def matches(lesson: Conditions, present: Conditions) -> bool:
 
 
 def without(cases: Iterable[Case], lessons: Sequence[Conditions]) -> list[Case]:
-    """Return the trades that none of the lessons would have refused."""
+    """Return the closed trades that match none of the `lessons`, each of which is a set of entry conditions."""
     return [case for case in cases if not any(matches(lesson, case.conditions) for lesson in lessons)]
 
 

@@ -15,9 +15,10 @@ UNRELATED = 128
 
 
 def similar(closed: History, vector: bytes, now: int, rag: RagSettings) -> tuple[Neighbour, ...]:
-    """Return the most similar trades that are not too old, nearest first.
+    """Return the closed trades whose market conditions at entry are most similar to `vector`, nearest first.
 
-    Age discounts a trade by half / (half + age). That is 1/2 at the half-life, and exact on every machine.
+    `rag` limits their number, age and distance. Each is weighted by its similarity times half_life / (half_life + age),
+    which, unlike an exponential decay, gives the same result on every machine.
     """
     since = now - int(rag.max_age_days * NS_PER_DAY)
     reach, half = UNRELATED * (1.0 - rag.min_similarity), rag.half_life_days * NS_PER_DAY

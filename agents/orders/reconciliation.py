@@ -163,7 +163,10 @@ def _has_fitting_size(holding: Holding, order: Order, entry: Missing) -> bool:
 
 
 def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
-    """Cancel the entries that are not wanted or not allowed, and return those that risk is to judge now."""
+    """Cancel the entry orders that are no longer wanted or allowed, and return the entries to send to the risk checks.
+
+    None are returned while a cancel is pending, or while the book waits to retry after a rejection by the venue.
+    """
     orders, (missing, unwanted) = holding.orders, missing_entries(holding)
     if not (missing or orders.working):
         return missing

@@ -13,7 +13,10 @@ from quorum.schemas.events.execution import Auction, CancelRequested, ExitKind, 
 
 
 def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApproved) -> None:
-    """Request an entry. Its stop and its take-profit go ahead of it, so no reader sees it unprotected."""
+    """Emit the order request for an approved entry, and track it as an open order.
+
+    The requests for its stop and its take-profit are emitted first, so the executor never sees the entry without them.
+    """
     limit = approval.limit_price or approval.collar_price
     request = desk.emit(
         OrderRequested,
@@ -107,7 +110,10 @@ def place_protection(
     kind: ExitKind | None = None,
     replaces: str = "",
 ) -> None:
-    """Request the stop or the take-profit of an entry."""
+    """Emit the order request for a stop (`role` is `stop`) or a take-profit (`target`) at `level`.
+
+    `entry` is the id of the entry order that it protects, and `replaces` is the id of the order that it supersedes.
+    """
     lot, price, distance = holding.orders.lots[entry], level.price, None if level.percent else level.distance
     tick = holding.instrument.at(desk.now).tick_size
     if tick and (price or distance or tick) % tick:  # the tick has changed
@@ -138,7 +144,7 @@ def place_protection(
 
 
 def cancel(desk: Desk, holding: Holding, order: Order, reason: str) -> None:
-    """Request a cancel, once. The order may still fill."""
+    """Ask the executor to cancel an order, unless that was already requested. The order may still fill meanwhile."""
     if not order.is_canceling:
         order.is_canceling = True
         desk.emit(CancelRequested, holding.name, desk.cause, instrument=holding.name, order=order.id, reason=reason)

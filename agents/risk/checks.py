@@ -53,7 +53,7 @@ def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, pass
 
 
 def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tuple[Checked, ...]:
-    """Return the reason of a rejection, and the other checks that its entry fails."""
+    """Return the check that rejected an entry (`denial`), followed by all other pre-trade checks that it would fail."""
     own, counts = desk.derived(checks_of)
     is_priced = holding.market.price > 0.0 and entry.leg.price > ZERO
     others = filter(None, (apply([row], desk, holding, entry, []) for row in own + counts if is_priced))
@@ -251,7 +251,7 @@ COUNTS: tuple[Check, ...] = (
 
 
 def checks_of(desk: Desk) -> tuple[list[Check], list[Check]]:
-    """Return the pre-trade checks that the book has turned on, from the tables `CHECKS` and `COUNTS`."""
+    """Return the enabled pre-trade checks in two lists: those of a single entry, and the limits on order counts."""
     settings = asdict(desk.book.breakers) | asdict(desk.limits)
     checks, counts = (
         [row for row in table if settings.get(row[1], True) not in (None, (), {})] for table in (CHECKS, COUNTS)

@@ -60,7 +60,7 @@ def _vote_id(desk: Desk, holding: Holding) -> str:
 
 
 def propose_exit(desk: Desk, holding: Holding, terms: Terms, *, needs_confirmation: bool = False) -> TradeProposed:
-    """Log why a position is to be reduced."""
+    """Emit and return the `TradeProposed` for an order that reduces or closes a position, with the reason for it."""
     goal, name, (reason, kind) = holding.goal, holding.name, _why_exit(desk, holding, terms)
     is_forced = desk.constrained(holding, "close")
     return desk.emit(
@@ -255,7 +255,11 @@ def log_rejected_entry(desk: Desk, holding: Holding, entry: Missing, denial: Den
 
 
 def log_rejection(desk: Desk, holding: Holding, proposal: str, denial: Denial, request: str, adds_to: Decimal) -> None:
-    """Emit the rejection of a proposal."""
+    """Emit the `TradeRejected` for the proposal with the id `proposal`.
+
+    `request` is the id of the operator's request if it is a manual trade. `adds_to` is the quantity that the entry
+    would have added to, or 0 for a new position.
+    """
     name, why = holding.name, asdict(denial)
     desk.emit(
         TradeRejected, name, proposal, instrument=name, proposal=proposal, adds=bool(adds_to), request=request, **why

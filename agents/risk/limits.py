@@ -31,7 +31,7 @@ class Exposure(Struct, gc=False):
     short: Decimal
 
     def on(self, side: int) -> Decimal:
-        """Return the notional on a side."""
+        """Return the long (`side` 1) or short (-1) notional, including open entry orders, in the book's currency."""
         return (self.long if side > 0 else self.short) * self.unit
 
 
@@ -257,7 +257,7 @@ def _table(desk: Desk) -> Iterator[Limit]:
 
 
 def limits_of(desk: Desk) -> list[Limit]:
-    """Return the limits that are set, in the order in which they are applied."""
+    """Return the book's enabled limits on position size and exposure, in the order in which they are applied."""
     return desk.derived(_limits)
 
 
@@ -266,7 +266,7 @@ def _limits(desk: Desk) -> list[Limit]:
 
 
 def withdrawable(desk: Desk) -> Decimal:
-    """Return the cash that can be paid out. Contracts keep their initial margin, and the limits on margin hold."""
+    """Return how much cash can be withdrawn from the book, leaving the initial margin and meeting its margin limits."""
     equity, exposures = desk.equity(), [exposure_of(desk, desk.holdings[name]) for name in desk.active]
     if all(each.holding.instrument.kind == "spot" for each in exposures):
         return min(desk.cash(), equity)

@@ -216,7 +216,11 @@ def needs_person(desk: Desk, holding: Holding, side: int, cut: Cut) -> bool:
 def ask_person(
     desk: Desk, holding: Holding, leg: SizedLeg, quantity: Decimal, unit: Decimal, proposal: str, **manual: object
 ) -> Permit:
-    """Request a confirmation. `manual` has the fields of `ConfirmationRequested` that describe a manual trade."""
+    """Emit a `ConfirmationRequested` for a trade that a person must approve, and return the pending request.
+
+    `unit` is the notional per unit of `quantity`, and `proposal` is the id of the `TradeProposed`. `manual` has the
+    event's fields that describe a manual trade.
+    """
     expires_at = desk.now + int(desk.limits.confirm_within_s) * NS_PER_S
     request = desk.emit(
         ConfirmationRequested,

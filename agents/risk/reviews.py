@@ -40,9 +40,10 @@ def scale_again(desk: Desk) -> None:
 
 
 def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool | None:
-    """Approve or reject a wider stop. Every limit that has read the entry's stop must hold for this one too.
+    """Run the risk checks on widening a position's stop to `stop`, or removing it (None), and log the decision.
 
-    Return None while it waits for the book's risk file.
+    The new stop must meet every limit that depends on an entry's stop. Return whether it is approved, or None while the
+    user's own risk checks have yet to answer.
     """
     name, entry = holding.name, max(trade.rolled[1] if trade.rolled else holding.entry_price(), FINEST_TICK)
     risks_loss = stop is None or trade.side * (stop - entry) < ZERO

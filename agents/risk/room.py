@@ -47,11 +47,11 @@ class Room:
         """Instruments whose part of the sums has yet to be worked out."""
 
     def changed(self, holding: Holding) -> None:
-        """Note that an instrument has a new order."""
+        """Mark an instrument's usage of the limits as out of date, because it has a new order."""
         self._stale[holding.name] = None
 
     def others(self, limit: Limit, name: str = "") -> Decimal:
-        """Return what all instruments but one use of a limit."""
+        """Return how much of a risk limit all instruments except `name` use; 0 if the limit is per instrument."""
         if not limit.is_shared:
             return ZERO
         for stale in [each for each in self._stale if each != name]:
@@ -70,10 +70,11 @@ class Room:
                 yield limit, (limit.most(self.equity) - used) / rate, used, rate
 
     def shares(self, asks: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Asks]:
-        """Return the shared limits that cannot take all entries, each with the notional that it grants to each.
+        """Divide the free capacity of the book-wide risk limits among simultaneous entries.
 
-        Entries get the room in proportion to what they need. The tightest limit cuts first, and what its entries then
-        cannot use under the other limits goes to the rest (progressive filling).
+        `asks` is the wanted notional by (instrument, side). Return each limit that cannot fit them all, with the
+        notional that it grants to each entry, in proportion to its need. The tightest limit is divided first, and what
+        its entries then cannot use under other limits goes to the remaining entries (progressive filling).
         """
         short: dict[Limit, Asks] = {}
         settled: Asks = {}
@@ -114,7 +115,10 @@ class Room:
 
 
 def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, str]:
-    """Return the largest factor up to 1 at which weights fit the limits in percent, and the limit that sets it."""
+    """Return the largest factor, at most 1, that makes portfolio weights fit the risk limits set in percent of equity.
+
+    The second value is the name of the binding limit, or an empty string if the weights fit as they are.
+    """
     wanted = [(exposure_of(desk, desk.holdings[x]), 1 if w > 0 else -1, exact(abs(w))) for x, w in weights.items()]
     scale, name = ONE, ""
     for limit in limits_of(desk):

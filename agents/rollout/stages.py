@@ -146,7 +146,10 @@ def move(desk: Desk, name: str, stage: Stage, reason: str, operator: str = "") -
 
 
 def panel_of(desk: Desk, question: str) -> Panel:
-    """Return who votes on a question, and who else is asked."""
+    """Return which models are asked the question with this id, and which of them vote or are only scored.
+
+    A model on trial takes over the vote of the model that it replaces on none, some or all questions, by its stage.
+    """
     book, trials, replaces = desk.book, trials_of(desk), desk.derived(_replaces)
     holders = {
         replaced: name for name, replaced in replaces.items() if _votes_on(book, name, trials[name].stage, question)

@@ -44,7 +44,10 @@ class Columns:
 
 
 def column_of(series: Series, bars: Floats, bar_s: int) -> Floats:
-    """Return an indicator's value after each of some bars. See `Columns`."""
+    """Compute an indicator over one instrument's bars, and return its value after each; NaN while it warms up.
+
+    Each row of `bars` has the open, high, low, close, volume and opening time in seconds.
+    """
     columns = Columns(bar_s, {"indicator": series})
     if columns.indicators.graph.reads("member"):  # it would compare the instrument with itself
         raise ValueError(_OWN_BARS_ONLY)

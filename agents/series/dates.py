@@ -46,7 +46,7 @@ class BarMaker:
         self._dates: _Dates = 0, 0, 0.0, False, False, 0, 0, 0
 
     def make(self, bar: Candle, instrument: int) -> Bar:
-        """Return an instrument's bar with its dates."""
+        """Build the `Bar` for a candle of the instrument with this index, with calendar fields such as the weekday."""
         start = bar.start
         if not self._since <= start < self._until:
             self._turn_to(start)
@@ -114,7 +114,10 @@ def trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
 
 
 def date_fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
-    """Return the fields of `Bar` from `month` on, for bars with these starts and lengths in s."""
+    """Compute the calendar fields of `Bar`, from `month` on, for many bars at once, with one row per bar.
+
+    `days` is the result of `trading_days`. `at` and `length_s` are the bars' opening times and lengths, in seconds.
+    """
     dates, opens, closes, weeks, months, numbers = days
     first = closes.searchsorted(at, "right")
     last, ends = first.copy(), at + length_s

@@ -385,7 +385,7 @@ def formula(function: Function) -> Definition:
 
 
 def column(name: str) -> Any:
-    """Return a column of the closed bars as a series."""
+    """Return the series of one field of each bar, such as `close` or `volume`."""
     return Series("column", (name,))
 
 

@@ -54,12 +54,15 @@ class Node(NamedTuple):
 
     @property
     def timeframes(self) -> tuple[int, ...]:
-        """On which bars it is computed. Membership may change within a longer bar."""
+        """The indexes, in `Graph.timeframes`, of the bar lengths on which this node is updated.
+
+        A `member` node is also updated on the book's own bars, because the universe can change within a longer bar.
+        """
         return (0, self.timeframe) if self.kind == "member" and self.timeframe else (self.timeframe,)
 
     @property
     def inputs(self) -> list[Input]:
-        """The series among its arguments."""
+        """The arguments of this indicator that are other nodes of the graph, and not constants."""
         return [each for each in self.arguments if type(each) is Input]
 
     @property
@@ -69,7 +72,10 @@ class Node(NamedTuple):
 
 
 def settings_of(value: object, path: str = "") -> dict[str, float]:
-    """Return the numbers in a series that a book may change, by path: `buy`, `strength.period`."""
+    """Return the numeric parameters of a rule or an indicator and of those nested in it, by dotted path.
+
+    An example is `{"buy": 30.0, "strength.period": 14}`. `path` is a prefix for the keys.
+    """
     if isinstance(value, int | float):
         return {path: value}
     parts = arguments_of(value, path)
@@ -87,7 +93,10 @@ def with_settings(series: Series, settings: Mapping[str, float]) -> Series:
 
 
 def arguments_of(value: object, path: str) -> list[tuple[str, Any]]:
-    """Return the arguments of a series, each with its path; an empty path if it is not a setting."""
+    """Return the direct arguments of a series as (dotted path below `path`, value); nothing for any other value.
+
+    The path is empty for an argument that a book's settings cannot change.
+    """
     if not isinstance(value, Series):
         return []
     if value.definition == "score":
@@ -139,16 +148,19 @@ class Graph:
         """The nodes of each confluence score's signals, by the score's node."""
 
     def reads(self, *kinds: str) -> bool:
-        """Return whether there is a node of one of these kinds."""
+        """Return whether the graph has a node whose `kind` is one of `kinds`, such as `position` or `published`."""
         return any(node.kind in kinds for node in self.nodes)
 
     @property
     def dividends(self) -> Input | None:
-        """The node that reinvests dividends, if `adjusted_close` is read."""
+        """The node that tracks reinvested dividends for `adjusted_close`; None if the strategy does not use it."""
         return next((Input(n) for n, node in enumerate(self.nodes) if node.function is reinvested.function), None)
 
     def timeframe(self, every_s: int) -> int:
-        """Return the index of a bar length, which is added if it is new. 0 stands for the book's own."""
+        """Return the index of the bar length `every_s` in `timeframes`, adding it if it is new.
+
+        An `every_s` of 0 means the book's own bars. Raises ValueError if such bars cannot be built from the book's.
+        """
         bar_s = self.timeframes[0]
         if every_s and (every_s if every_s % MONTH_S else DAY_S) % bar_s:
             raise ValueError(f"bars of {every_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")

@@ -38,7 +38,11 @@ def confluence(*unnamed: object, **signals: Any) -> Any:
 
 
 def score_and_shares(arguments: Sequence[Any]) -> tuple[Series, dict[str, Series]]:
-    """Return a confluence's score, and each signal's share of it. Raises ValueError if a weight is impossible."""
+    """Build the series of a `confluence` (a weighted mean of signals), and of each signal's contribution, by name.
+
+    `arguments` are those of the series that `confluence` returned. Raises ValueError if a weight is negative or not
+    finite, or if all weights are 0.
+    """
     names, signals, weights = arguments[0][::2], arguments[1::2], arguments[2::2]
     if not all(isinstance(weight, int | float) and 0 <= weight < inf for weight in weights) or not any(weights):
         raise ValueError("the weights of a confluence must be 0 or more, and not all 0; to invert a signal, negate it")
@@ -53,7 +57,10 @@ def _vote(bar: Bar, last: float, signal: float, weight: float) -> float:
 
 
 def in_words(shown: Iterable[tuple[str, float]]) -> str:
-    """Return a rule's values for the log. A value named `score.trend` is a share of the value named `score`."""
+    """Format a rule's (name, value) pairs for the log, as in `strength 28.5, score 0.5 (bullish: trend +0.50)`.
+
+    A name such as `score.trend` is one signal's contribution to the value named `score`.
+    """
     texts, shares = {}, dict[str, dict[str, float]]()
     for path, value in shown:
         name, _, signal = path.partition(".")

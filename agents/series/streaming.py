@@ -56,13 +56,16 @@ class Indicators:
             update(by_timeframe[timeframe])
 
     def saved(self, k: int) -> dict[str, bytes]:
-        """Return an instrument's values as the bytes of their floats, by the keys of their nodes."""
+        """Return the indicator state of instrument number `k` for a snapshot, as packed floats by each node's key."""
         values = (self.values[self.slot(Input(n), k)] for n in range(len(self.nodes)))
         numbers = (array("d", each if isinstance(each, tuple | list) else [each]).tobytes() for each in values)
         return dict(zip(self.graph.keys, numbers, strict=True))
 
     def restore(self, k: int, saved: Mapping[str, bytes]) -> None:
-        """Take those `saved` values that this graph has. Raises ValueError if one has the wrong size."""
+        """Load the indicator state of instrument number `k` from the output of `saved`.
+
+        Indicators that are not in both the snapshot and the graph are skipped. Raises ValueError if a size differs.
+        """
         for n, (key, node) in enumerate(zip(self.graph.keys, self.nodes, strict=True)):
             if key in saved:
                 slot, numbers = self.slot(Input(n), k), array("d", saved[key])
@@ -72,7 +75,10 @@ class Indicators:
                 self.is_ready[slot] = False
 
     def slot(self, series: Input, k: int) -> int:
-        """Return the index in `values` of a series, for instrument `k` unless the series names its own."""
+        """Return the index in the list `values` that holds an indicator's value for instrument number `k`.
+
+        `k` is ignored if the series is tied to one instrument, as by `Series.of`.
+        """
         return series.node * len(self._order) + (series.instrument if series.instrument >= 0 else k)
 
     def slots(self, series: Input) -> list[int]:
@@ -81,7 +87,7 @@ class Indicators:
         return [first] * count if series.instrument >= 0 else [*range(first, first + count)]
 
     def are_ready(self, arguments: Iterable[object], k: int) -> bool:
-        """Return whether all series among some arguments have a value for an instrument."""
+        """Return whether all indicators among `arguments` have warmed up for instrument number `k`."""
         return all(has_value(self.values[self.slot(each, k)]) for each in arguments if type(each) is Input)
 
     def ready_among(self, arguments: Iterable[object], indexes: list[int]) -> list[int]:
@@ -96,7 +102,10 @@ class Indicators:
         return len(self.values) - 1
 
     def place(self, argument: object, k: int) -> int | slice:
-        """Return the index, or the slice, at which `values` holds an argument."""
+        """Return where the list `values` holds a function's argument for instrument number `k`.
+
+        That is a slice for a series across all instruments, and otherwise an index. A constant is first appended.
+        """
         if type(argument) is not Input:
             return self.constant(argument)
         if argument.instrument == ALL:
@@ -104,10 +113,11 @@ class Indicators:
         return self.slot(argument, k)
 
     def reader(self, places: Sequence[int | slice], *, is_users: bool) -> Reader:
-        """Return a function that picks some arguments from `values`.
+        """Return a function that takes the list `values`, and returns the arguments at the indexes or slices `places`.
 
-        In each `across`, a user's function sees only the members that have all those values, in alphabetical order. A
-        place that is kept for any other instrument would show that it is going to join.
+        With `is_users`, the arguments are for a user's function. Windows are then copied, and each `across` has only
+        the instruments with a value in all of them, in alphabetical order. A gap for any other instrument would reveal
+        that it joins the universe later.
         """
         read: Reader = itemgetter(*places) if places[1:] else lambda values: (values[places[0]],) if places else ()
         lists = [n for n, place in enumerate(places) if isinstance(place, slice)]

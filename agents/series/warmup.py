@@ -21,10 +21,10 @@ MAX_TRIAL_VALUES, LEAST_TRIAL_BARS = 200_000, 300
 
 
 def bars_until_warm(indicators: Indicators, read: Sequence[Input], closes: Sequence[float], now_s: int) -> list[int]:
-    """Return how many of the book's bars must close until some series have values, by instrument.
+    """Return, for each instrument, how many more bars must close before all the indicators in `read` have a value.
 
     The result is exact for indicators that count bars, and a guess for those that wait for a pattern. It is 0 only if
-    the series have values. `closes` has each instrument's last price, or 0.
+    they have values already. `closes` has each instrument's last price, or 0.
     """
     graph, count = indicators.graph, len(closes)
     if all(indicators.are_ready(read, k) for k in range(count)):

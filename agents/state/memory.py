@@ -53,7 +53,7 @@ class Lesson(msgspec.Struct):
 
     @property
     def is_open(self) -> bool:
-        """Whether it waits or is in force."""
+        """Whether the lesson is waiting for approval or is in force, and so has not ended."""
         return self.status in ("waiting", "in force")
 
 

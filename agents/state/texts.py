@@ -48,7 +48,7 @@ class DoubtedMove(NamedTuple):
 
 
 class UnpricedText(NamedTuple):
-    """A text that was vetted before the book had the prices to check its claim."""
+    """An accepted news item or tweet that claims a price move, and must be checked again once the prices arrive."""
 
     entry: ComparedText
     excerpt: str
@@ -65,7 +65,7 @@ class Tone(NamedTuple):
 
 
 class SeenText(msgspec.Struct, kw_only=True):
-    """A text that the book has received; `vetted` once it has passed the fact check."""
+    """A news item or a tweet that is kept for prompts. It may be quoted once it has passed the filters (`vetted`)."""
 
     id: str
     key: str

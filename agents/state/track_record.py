@@ -33,7 +33,10 @@ def margin_of(outcomes: float) -> float:
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """One question's answers and the move that followed: 1 is BUY or up, -1 is SELL or down, 0 is neither."""
+    """The result of one question to a model on trial: its answer, the price move, and how the incumbent did.
+
+    `side` is 1 for BUY and -1 for SELL, and `move` is 1 for up and -1 for down. Both are otherwise 0.
+    """
 
     instrument: str
     side: int
@@ -62,7 +65,10 @@ class TrackRecord(msgspec.Struct, kw_only=True):
     """Answered rounds that it needs to make up for its recent misses."""
 
     def add(self, results: Sequence[Outcome], weight: float) -> float:
-        """Add one round of a trial model's predictions. Return their weight; HOLDs and flat prices have none."""
+        """Add a trial model's predictions from one round of questions, which share `weight` equally.
+
+        Return the weight that was counted. It leaves out HOLDs, and predictions after which the price did not move.
+        """
         called = [each for each in results if each.side and each.move]
         share = weight / len(results)
         gain = share * sum([each.side * each.move for each in called], WHOLE)
@@ -90,7 +96,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         self.absence = max(0, self.absence - 1) if has_answered else min(MAX_ABSENCE, self.absence + MISS_COST)
 
     def performance(self) -> Performance:
-        """Return the record as events show it."""
+        """Return the summary of the track record for events, including the accuracy and its confidence interval."""
         constant = (self.outcomes + fsum(map(abs, self.drift.values()))) / 2
         accuracy, one_sided = (
             min(1.0, hits / self.outcomes) if self.outcomes else 0.5 for hits in (self.hits, constant)
@@ -155,5 +161,5 @@ def silence(record: TrackRecord) -> str:
 
 
 def accuracy_of(performance: Performance) -> str:
-    """Return the accuracy with its interval, in words."""
+    """Format a model's accuracy with its confidence interval, as in `an accuracy of 56.0% (51.0% to 61.0%)`."""
     return f"an accuracy of {performance.accuracy:.1%} ({performance.low:.1%} to {performance.high:.1%})"

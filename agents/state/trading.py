@@ -99,7 +99,7 @@ class Market:
 
 
 class Balance(Struct, frozen=True, gc=False):
-    """The account in a foreign currency. It begins empty, and holds whatever is not exchanged."""
+    """The book's cash and realized PnL in one foreign currency. It starts at 0, and keeps what is not converted."""
 
     cash: Decimal = ZERO
     earned: Decimal = ZERO
@@ -117,7 +117,10 @@ class Purchase(Struct, frozen=True, gc=False):
     """In the book's currency."""
 
     def resized(self, cost: Decimal, rate: Decimal) -> tuple[Purchase, Decimal]:
-        """Return the purchase at a new cost, and what the rate has gained on the part that was sold."""
+        """Return the `Purchase` after its foreign cost changes to `cost`, and the exchange-rate gain that is realized.
+
+        `rate` is the current exchange rate. The gain is in the book's currency, and is 0 unless the position shrinks.
+        """
         exchanged = converted(subtract(cost, self.cost), rate)
         if magnitude(cost) >= magnitude(self.cost):
             return Purchase(cost, add(self.paid, exchanged)), ZERO
@@ -159,7 +162,7 @@ class Constraint(Struct, frozen=True):
 
 
 class Breakers(Struct):
-    """What the breakers measure, and the constraints on the whole book. Equity is estimated in floats."""
+    """The state of the book-wide circuit breakers: equity and its peaks, failure counts and active restrictions."""
 
     equity: float
     peak: float
@@ -501,7 +504,7 @@ class Permits(Struct):
 
 
 class Approvals(Struct):
-    """The number of entries that were approved on the present day, and when working ones are next checked."""
+    """The count of today's approved entries, for the daily limit, and when open entry orders are next checked again."""
 
     day_end: int = 0
     count: int = 0
@@ -514,7 +517,7 @@ class Approvals(Struct):
 
 
 class Terms(Struct, frozen=True, gc=False):
-    """An entry or an exit without its quantity. Orders with equal terms are interchangeable."""
+    """The role, side and prices of an entry or exit order, but not its quantity. Equal terms are interchangeable."""
 
     role: OrderRole
     side: int
@@ -530,7 +533,7 @@ class Terms(Struct, frozen=True, gc=False):
 
 
 class Order(Struct, gc=False):
-    """An order that counts as working until the venue has ended it."""
+    """The desk's record of an order that it has requested. It counts as open until the executor reports its end."""
 
     id: str
     terms: Terms
@@ -553,13 +556,16 @@ class Order(Struct, gc=False):
     trails: tuple[Trail, ...] = ()
 
     def expected_price(self) -> float:
-        """Return its trigger, else its limit, else the market's price; 0 for a level that is not a price yet."""
+        """Return the price at which the order should fill: its trigger, or its limit, or the last price when sent.
+
+        Return 0 for a stop or a take-profit that is still only a distance from a future fill.
+        """
         own = self.level.price if self.level else self.terms.trigger or self.terms.limit
         return float(own) if own else self.market_price
 
 
 class Lot(Struct, gc=False):
-    """The part of a position that one entry has opened or may open. A venue protects each on its own."""
+    """The part of a position that belongs to one entry order, with its own stop and take-profit."""
 
     side: int
     ordered: Decimal
@@ -588,7 +594,7 @@ class Backoff(Struct, frozen=True):
 
 
 class Orders(Struct):
-    """An instrument's orders and lots, each by id and oldest first."""
+    """An instrument's open and recently ended orders, and the part of its position from each entry (its lots)."""
 
     working: dict[str, Order] = {}
     """Entries and exits."""

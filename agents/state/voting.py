@@ -80,7 +80,7 @@ class DocumentsState(Timed, kw_only=True):
     alerted_at: int = 0
 
     def reset_due(self) -> None:
-        """Ask for a clock tick when the first search is late."""
+        """Set `due` to the earliest timeout of the pending document searches, or to `NEVER` if there are none."""
         self.due = min([each.until for each in self.open.values()], default=NEVER)
 
 
@@ -138,7 +138,7 @@ class ConsensusState(Timed, kw_only=True):
 
 
 class Prediction(msgspec.Struct, kw_only=True):
-    """A BUY or SELL that has not been measured yet."""
+    """A BUY or SELL from a model or the consensus that waits to be scored against the price at the time `until`."""
 
     until: int
     number: int
@@ -227,7 +227,7 @@ def voting_setup(book: Book) -> tuple[object, ...]:
 
 
 def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:
-    """Return whether a signal rests on a model that has now lost its vote."""
+    """Return whether a consensus is no longer valid, because a model that voted for it has now lost its vote."""
     backers = [vote.model for vote in signal.votes if vote.action == signal.action and takes_side(vote)]
     return change.stage not in VOTING and change.model in backers
 

@@ -69,7 +69,7 @@ _UNREAD = re.compile("[^\x00-\xbf\u2010-\u20cf]")
 
 
 class Gist(msgspec.Struct, frozen=True, kw_only=True):
-    """What a headline is about, and what it says."""
+    """The features by which headlines are compared: a topic vector, claims and their direction, names and numbers."""
 
     vector: bytes
     stances: tuple[str, ...]

@@ -20,14 +20,15 @@ _WORD = re.compile("[a-z]{1,32}|[0-9]{1,32}")
 
 
 def normalized(text: str) -> str:
-    """Return a text in lower case, without disguises and links."""
+    """Return a text in lower case, without links, accents, invisible characters or lookalike letters."""
     return _LINK.sub("", folded(cleaned(text)))
 
 
 def embed(text: str) -> bytes:
-    """Return `DIMENSIONS` signed bytes, to be compared by their cosine; all zero if the text has no known word.
+    """Return a text's embedding, a vector of `DIMENSIONS` signed bytes, for comparing meanings by cosine similarity.
 
-    The principal components come first, so a prefix is a coarser embedding.
+    It is all zero if the text has no known word. The principal components come first, so a prefix is a coarser
+    embedding.
     """
     rows = [row for word in _WORD.findall(normalized(text))[:MAX_WORDS] for row in _pieces(word)]
     packed = np.frombuffer(table().vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]

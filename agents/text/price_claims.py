@@ -53,7 +53,7 @@ class PriceClaim(NamedTuple):
 
 
 def mentions_move(text: str) -> bool:
-    """Return whether a text has a word without which it cannot make a claim. This is far cheaper than `price_claim`."""
+    """Return whether a text has a word for a sharp price move. This is a fast filter to run before `price_claim`."""
     return bool(_ANY_MOVE.search(folded(cleaned(text))))
 
 

@@ -28,7 +28,7 @@ def _place(gram: str) -> tuple[int, int]:
 
 
 def sketch(words: Sequence[str]) -> bytes:
-    """Return a text's feature vector: `DIMENSIONS` signed bytes."""
+    """Hash a text's words, word pairs and letter triples into `DIMENSIONS` signed bytes, for comparing wording."""
     counts = [0] * DIMENSIONS
     before = ""
     for word in words[:MAX_WORDS]:

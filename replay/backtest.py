@@ -65,7 +65,11 @@ def _frames(archive: Archive, bar_s: int) -> Iterator[Frame]:
 
 
 def check_bars(place: object, frames: Iterable[Frame], bar_s: int) -> None:
-    """Raise ArchiveError if market data begins with bars, and has neither trades nor bars that add up to `bar_s`."""
+    """Raise ArchiveError if bars of `bar_s` seconds cannot be built from the market data, as from longer bars.
+
+    The data passes if it has trades, or bars whose length divides `bar_s`, or if its first frame has no bars. `place`
+    names the archive in the error message.
+    """
     lengths_s = set[float]()
     for frame in frames:  # the first years may have only bars of other lengths
         lengths_s.update((frame.values[frame.kind == BAR, 5] / NS_PER_S).tolist())
@@ -153,7 +157,10 @@ class Backtest(Engine):
             raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
 
     def ended_series(self) -> Iterator[tuple[str, int]]:
-        """Yield each series of the book that has been silent for twice its longest pause, with its last time in ns."""
+        """Yield the name and last publication time, in ns, of each data series that seems to have stopped.
+
+        That is a series without a value for over twice its longest earlier gap, and for over two of the book's bars.
+        """
         for name, rows in sorted(self._published.items()):
             times = rows.observed_at
             pause = int((times[1:] - times[:-1]).max(initial=0))
@@ -161,12 +168,19 @@ class Backtest(Engine):
                 yield name, int(times[-1])
 
     def missed_series(self) -> dict[str, int]:
-        """Return each series that has just missed a rebalance, with the time of the first such one in ns."""
+        """Return the data series that published a value just too late for a rebalance, before any market opened.
+
+        Each name maps to the time of the first such rebalance, in ns.
+        """
         reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
         return reader.inputs.published.missed if reader else {}
 
     def doubted_columns(self) -> list[str]:
-        """Return the columns of the strategy's answer that may not have done what its author expects."""
+        """Return the names of the warnings about a vectorized strategy's output, sorted.
+
+        `weights` means that its weights look like signals. `history` means that it fails on the limited history that it
+        gets live. The name of a level, such as `stop`, means that its value changed during a trade without effect.
+        """
         reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
         return sorted(reader.columns.doubted) if reader and reader.columns else []
 

@@ -45,13 +45,15 @@ class BarRuns:
         self._times: list[int] = frame.observed_at[lo:hi].tolist()
 
     def bars(self, lo: int, hi: int) -> list[Bar]:
-        """Return the bars of some rows."""
+        """Return the bars in the frame's rows [lo, hi)."""
         return self._bars[lo - self._lo : hi - self._lo]
 
     def quiet_from(self, row: int, until: int, below: float, above: float) -> Iterator[tuple[Bar, int]]:
-        """Yield bars with their times while they end before `until`, stay between two prices, and need no decision.
+        """Yield the consecutive bars from `row` on that need no full processing, each with its time in ns.
 
-        The last row is never among them, because the next frame may have more rows of its moment.
+        It stops at the first bar that ends at or after `until`, whose low reaches `below` or whose high reaches
+        `above`, or that needs a decision. The last row is never yielded, because the next frame may have more rows of
+        its moment.
         """
         holding, first = self._holding, row - self._lo
         end = min(

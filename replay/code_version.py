@@ -25,7 +25,7 @@ class Software(msgspec.Struct, frozen=True):
 
 
 def this_software() -> Software:
-    """Return the software of this process. The digest covers `agents` and `schemas`."""
+    """Return the running Quorum version, with a digest of the source code of `agents` and `schemas`."""
     return software_of(agents, schemas)
 
 

@@ -69,13 +69,16 @@ class Exchange(Protocol):
         """Return the first row in [lo, hi) that may affect a working order, or `hi`."""
 
     def absorb(self, frame: Frame, lo: int, hi: int) -> None:
-        """Process the rows [lo, hi), which affect no order."""
+        """Record the market data in rows [lo, hi) without matching orders. The rows must not affect any order."""
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the resulting order events."""
 
     def on_open(self, frame: Frame, row: int, now: int, until: int) -> list[Event]:
-        """Return the fills of market orders at the open of a coming bar, if that lies before `until`."""
+        """Fill market orders at the open of the bar in `row`, before it has closed, and return the events.
+
+        Nothing happens if the bar opens after `until`. Times are in ns.
+        """
 
     def on_funding(self, rate: FundingSettled) -> list[Event]:
         """Return the payment that a funding rate causes, if any."""
@@ -84,7 +87,7 @@ class Exchange(Protocol):
         """Follow a corporate action, and return the resulting order events."""
 
     def on_time(self, now: int) -> list[Event]:
-        """Return the order events that occur at `due`."""
+        """Return the events that are due by `now`, in ns, without new market data, such as cancels and expiries."""
 
     def snapshot(self) -> bytes:
         """Return the encoded state."""

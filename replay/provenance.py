@@ -23,7 +23,10 @@ _BESIDES_THE_DESK = ("archive", "connectors", "replay", "reports", "storage", "s
 
 
 class Provenance(msgspec.Struct, frozen=True, kw_only=True):
-    """The code that wrote a log. A live session has only the first three fields: all else is an input to its desk."""
+    """The versions and digests of the code and libraries that produced a run, as stored in `software.json`.
+
+    A live session has only `version`, `code_sha256` and `commit`: the output of all other code is in its journal.
+    """
 
     version: str
     code_sha256: str
@@ -53,7 +56,7 @@ class Provenance(msgspec.Struct, frozen=True, kw_only=True):
 
 @cache
 def this_provenance() -> Provenance:
-    """Return what this process runs."""
+    """Return the version, commit and code digests of the running Quorum, with Python's and its libraries' versions."""
     return Provenance(
         version=this_software().version,
         code_sha256=this_software().code_sha256,

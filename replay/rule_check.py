@@ -44,13 +44,20 @@ Finding = tuple[str, str]
 
 
 def check_book(book: Book, code: Code, market: Frame, texts: Sequence[Event]) -> Iterator[str]:
-    """Yield a line for each check of a book's strategy. It runs the book's code, so call it through `confined`."""
+    """Run `check_rule` on a book's strategy, and yield each result as a line of text.
+
+    It runs the book's code, so call it through `confined`.
+    """
     for check, result in check_rule(book, code, market, texts):
         yield f"{check:<13} {result}"
 
 
 def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) -> Iterator[Finding]:
-    """Yield each check of a strategy as it passes. Raises BookError or DivergedError at the first problem."""
+    """Test a strategy for randomness, look-ahead and unsaved state, and yield each check's name and result.
+
+    It replays `market` and `texts` without voters: twice, with altered later prices, and with restarts. Raises
+    BookError or DivergedError at the first problem.
+    """
     trial = _Trial(_without_voters(book), texts)
     whole = trial.replayed(market)
     turns = [event for event in whole if isinstance(event, PositionWanted | WeightsWanted)]

@@ -37,9 +37,11 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, book: Book, path: Path, archive: str | None, span: Period, verdicts: str | None, **rest: Any) -> Self:  # noqa: ANN401
-        """Build from what a user names, for the book in the file `path`. Raises BookError if there is no archive.
+        """Build a backtest's sources from the user's options. `path` is the book's file, which supplies defaults.
 
-        The book's own cassette is only read: a file, which may be a stranger's, is no consent to pay.
+        Without `verdicts` or a `cassette`, answers are read from the cassette that the book names. Nothing is recorded
+        there, because a book's file may be a stranger's and is no consent to pay for model calls. Raises BookError if
+        there is no archive.
         """
         place, recorded = archive_of(book, path, archive), place_of(verdicts) if verdicts else None
         if not (recorded or rest.get("cassette")) and (own := cassette_of(book, path)) and is_cassette(own):

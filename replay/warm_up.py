@@ -65,11 +65,14 @@ class Past:
         return self._first < self._end
 
     def used(self, *, is_enough: bool) -> WarmUp:
-        """Describe the data that `warm` has read."""
+        """Return the time range and digest of the warm-up data, for the summary. `is_enough` is `warm`'s result."""
         return WarmUp(self._first, self._wanted_from, self._digest(self._wanted_from), is_enough)
 
     def equals(self, used: WarmUp | None) -> bool:
-        """Return whether this is the data on which a run has warmed up; None if it had none."""
+        """Return whether this warm-up data has the digest that a run recorded in `used`.
+
+        `used` is None for a run without a warm-up, which matches only if there is no data here either.
+        """
         return self._digest(used.from_ns) == used.sha256 if used else not self
 
     def _digest(self, from_ns: int) -> str:

@@ -50,7 +50,12 @@ class Extent(NamedTuple):
 
 
 def extent_of(run: RunDir, entries: int, progress: Event | None, on_entry: Callable[[int], None]) -> Extent:
-    """Return how far a log with this many journal entries is complete. `progress` is the desk's last report."""
+    """Return the last journal entry up to which a live session's copied log has all resulting events.
+
+    Topics may have been copied up to different times, so the desk is run again to find the first missing event.
+    `entries` is the journal's length, `progress` is the desk's last progress report, and `on_entry` receives the number
+    of each entry as it is processed.
+    """
     ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
     reported = Point(progress.seq, progress.observed_at) if progress else Point()
     reached, last = max(reported, *(point for point, _ in ends.values())), Point()

@@ -110,7 +110,11 @@ class _IncompleteLog(CheckedLog):
 
 
 def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, on_entry: OnEntry) -> Audited:
-    """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
+    """Audit a live session: run the trading core on its journal again, and compare the events with the log.
+
+    `code` decides whether the strategy is run again too. `opened` closes the files, and `on_entry` reports progress.
+    Raises as `replay.audit.run.audit` does.
+    """
     audited, run = _audit_orders(run_dir, book, opened, on_entry), RunDir(run_dir)
     has_other_release = any(span.software not in (None, this_software()) for span in spans_of(run))
     try:

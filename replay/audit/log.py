@@ -63,7 +63,10 @@ class LogEndedError(Exception):
 
 
 class CheckedLog:
-    """Compares events in blocks, and line by line if a block differs, so that errors name the first difference."""
+    """Checks the events that an audit recomputes against a run's recorded log, byte for byte.
+
+    It compares blocks of events, and goes line by line if a block differs, so that errors name the first difference.
+    """
 
     def __init__(self, root: Path, opened: ExitStack, topics: Sequence[str], *, may_end_early: bool) -> None:
         """Open the files of `topics`; `opened` closes them. Raises ArchiveError if one is missing.
@@ -100,7 +103,10 @@ class CheckedLog:
         return len(lines) - len(compared)
 
     def derived(self, event: Event) -> None:
-        """Expect an event as the next line of its file. A difference may be raised later, by `settle`."""
+        """Queue a recomputed output event for comparison with the next line of its topic's log file.
+
+        A difference raises DivergedError only when the block is full, or in `settle`.
+        """
         self._rebuilt.append(event)
         if len(self._rebuilt) >= BLOCK_EVENTS:
             self.settle()
@@ -141,7 +147,10 @@ class CheckedLog:
             self._sums[topic].update(block)
 
     def skip(self, last_seq: int | None) -> int:
-        """Skip events up to journal entry `last_seq`, or to the end if it is None, and return the last entry."""
+        """Skip recorded events without comparing them, up to journal entry `last_seq`, or to the end if it is None.
+
+        Return the number of the last journal entry that was skipped.
+        """
         self._rebuilt.clear()
         last = 0
         for topic, file in self._files.items():

@@ -59,7 +59,7 @@ OF_ARCHIVE = ("archive", "duplicates_dropped", *IF_ANY)
 
 
 class RunFacts(msgspec.Struct, kw_only=True):
-    """Facts in a run's summary that an audit cannot always establish."""
+    """The fields of a run's summary that describe its inputs, which an audit cannot always recompute."""
 
     coverage: dict[str, Coverage]
     archive: list[Input]
@@ -237,12 +237,12 @@ class Repeated:
         return self._found(made, failure, ended_early=ended_early)
 
     def journal(self, event: Event) -> None:
-        """Expect an entry as the next line of the journal."""
+        """Check a repeated input event against the next line of the recorded journal."""
         self._log.journal(event)
         self._stop_as_the_run_did(event.seq)
 
     def derived(self, event: Event) -> None:
-        """Expect an event as the next line of its file."""
+        """Check a recomputed output event, such as an order, against the next line of its recorded log file."""
         self._log.derived(event)
 
     def _stop_as_the_run_did(self, seq: int) -> None:

@@ -24,7 +24,10 @@ from quorum.strategies.library import library
 
 
 class AllowedCode:
-    """Decides which code an audit runs, and reports what it has decided."""
+    """Decides which strategy and risk files an audit may run: the library's, and those that the user has named.
+
+    It also describes, for the audit's report, which code was run again and which was not.
+    """
 
     def __init__(self, named: Collection[Code]) -> None:
         """Allow the library, and the user's own copies of a book's files."""
@@ -35,7 +38,11 @@ class AllowedCode:
         self._is_external = False
 
     def admit(self, *books: Book) -> bool:
-        """Return whether these settings' code is run again. Raises BookError if the user has named other files."""
+        """Return whether the audit has allowed copies of all these books' Python files, and so can run them again.
+
+        The result is noted for `proven` and `trusted`. Raises BookError if the user has named files, but one that the
+        books need is not among them.
+        """
         files = [code for book in books for code in (book.strategy.code, book.risk.code) if code]
         missing = [code for code in files if _digests(code) not in self._copies]
         if missing and self._named:
@@ -49,16 +56,16 @@ class AllowedCode:
         return not missing
 
     def load(self, code: Code) -> Mapping[str, object]:
-        """Run the allowed copy of an admitted file, and return what it defines."""
+        """Run the user's or the library's copy of a Python file that `admit` accepted, and return its global names."""
         return load_file(self._copies[_digests(code)])
 
     def proven(self) -> Iterator[str]:
-        """Yield what running code again has proven."""
+        """Yield a phrase for the audit's report that names the code whose outputs were verified by running it again."""
         if self.rerun:
             yield f"the answers of {' and '.join(sorted(self.rerun))}, by running that code again"
 
     def trusted(self) -> Iterator[str]:
-        """Yield what is taken on trust because code was not run."""
+        """Yield phrases for the audit's report that name the code whose logged outputs were accepted unverified."""
         if self._is_external:
             yield "how the external strategy arrived at its targets"
         if self._not_run:
@@ -90,7 +97,7 @@ class JournaledAnswers:
             self.due = NEVER  # another entry of this moment comes first
 
     def follow(self, _entry: Event, _events: Sequence[Event]) -> Iterable[Event]:
-        """Return a warning or the risk file's answer, if that is the next entry."""
+        """Return the next journal entry if it is a strategy's warning or a risk check's result; else nothing."""
         answer = None if isinstance(self._next, TargetsStated) else self._take(self._desk.now)
         self.due = self._next_time()
         return [answer] if answer else ()
@@ -106,11 +113,11 @@ class JournaledAnswers:
         return replace(answer, observed_at=now)
 
     def snapshot(self) -> bytes:
-        """Refuse: an audit always starts at the beginning."""
+        """Raise NotImplementedError: an audit always starts at the beginning, so it takes no snapshots."""
         raise NotImplementedError
 
     def restore(self, data: bytes) -> None:
-        """Refuse, like `snapshot`."""
+        """Raise NotImplementedError: an audit always starts at the beginning, so it restores no snapshots."""
         raise NotImplementedError
 
 

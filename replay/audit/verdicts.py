@@ -64,7 +64,11 @@ class AuditGateway(ReplayGateway):
         self._may_differ = bool(self._parameters or len(recorded) or self.missing)
 
     def answer(self, request: VerdictRequested) -> Verdict:
-        """Return the verdict on a request that the journal must contain."""
+        """Return the verdict that the audited run should have got for a request: recomputed, or from its source.
+
+        The run's own verdict is used, and counted in `trusted`, if its source is gone or has changed, or if it is an
+        outside model's failure, which no cassette keeps.
+        """
         if not self._may_differ:
             return super().answer(request)
         found = None
@@ -104,9 +108,10 @@ class AuditGateway(ReplayGateway):
         return as_answer_to(content, request)
 
     def covered(self, stated: Mapping[str, Coverage]) -> dict[str, Coverage]:
-        """Return how the questions were answered. For outside models, all but `requests` is taken from `stated`.
+        """Return, by model, the counts of how its requests were answered. `stated` has those of the run's summary.
 
-        An audit cannot determine whether such an answer was paid for in this run or in an earlier one.
+        For outside models, and for all models if a source of verdicts is missing, only `requests` is counted again. An
+        audit cannot determine whether an answer was paid for in this run or in an earlier one.
         """
         counted = self.coverage
         as_stated = {model for model in stated if self.missing or model in self._parameters}

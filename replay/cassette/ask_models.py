@@ -169,7 +169,11 @@ class ModelQueue:
             return False
 
     def check_pause(self, model: str) -> None:
-        """Mention a long pause. Raises FailingModelError if questions would wait for more than `MAX_PAUSED_S`."""
+        """Log a warning if the model's provider has asked for a long pause between calls.
+
+        Raises FailingModelError if the waiting questions would be paused for more than `MAX_PAUSED_S` in all, or if the
+        model has failed `MAX_FAILURES` times in a row.
+        """
         with self._changed:
             pause_s, now = self._pause_s(), time.monotonic()
             if not pause_s or not self.left:
@@ -284,9 +288,10 @@ class Recording:
         self._cassette.close()
 
     def finish(self, stopping: threading.Event, *, ends: bool = True) -> Asked:
-        """Return the answers. Raises InterruptedRecordingError if `stopping` is set.
+        """End this session of model calls and return its answers, failures and costs.
 
-        If none is missing and this `ends` the recording, the next one with the same id starts with its full budget.
+        If `ends` is true and no question has failed, the recording is marked complete, so the next one with the same id
+        starts with its full budget. Raises InterruptedRecordingError if `stopping` is set.
         """
         if stopping.is_set():
             raise InterruptedRecordingError(
@@ -408,7 +413,7 @@ class Recording:
         return self._kept(request, verdict)
 
     def record_answer(self, request: VerdictRequested, answer: Answer, latency_ms: int) -> None:
-        """Record an answer from a batch, unless its question has one."""
+        """Save an answer from a provider's batch API in the cassette, unless the request already has an answer."""
         if self.asked.recorded.find(request, self._parameters[request.model]) is None:
             self._add_answer(request, self._kept(request, answered(request, answer, latency_ms)))
 

@@ -66,10 +66,10 @@ class Ledger(Protocol):
     """Ids of the calls that earlier processes have recorded to their end."""
 
     def record_call(self, event: ModelCallStarted | ModelCallEnded) -> None:
-        """Write the event of a call."""
+        """Log the start or the end of a model call, and update the costs."""
 
     def record_answer(self, request: VerdictRequested, answer: Answer, latency_ms: int) -> None:
-        """Write an answer, and make it available to the replay."""
+        """Save a model's answer in the cassette, and make it available to the replay."""
 
 
 class Batches:

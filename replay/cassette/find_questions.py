@@ -59,7 +59,7 @@ class Span(NamedTuple):
 
 
 class Collector:
-    """Answers requests from the record, and collects the questions that have yet to be asked, each once."""
+    """A stand-in gateway that gives recorded answers, and collects the distinct requests that have none yet."""
 
     def __init__(self, gateway: ReplayGateway, book: Book, ask: Ask | None) -> None:
         """`ask` gets an answer at once."""
@@ -70,9 +70,10 @@ class Collector:
         self._firsts: list[VerdictRequested] = []
 
     def answer(self, request: VerdictRequested) -> Verdict:
-        """Return the verdict on a request, or a failure if it has yet to be asked.
+        """Return the recorded verdict on a request. If there is none, note it in `missing` and return a failure.
 
-        After a failed screen the other models are asked. To prevent that, a screen that has yet to be asked abstains.
+        If the collector has an `ask` function, that is tried first. The screening model gets an abstention instead of a
+        failure, because its failure would cause the other models to be asked.
         """
         if request.is_second_round and request.question in self._incomplete:
             return failed(request, "not_recorded", 0)
@@ -121,11 +122,12 @@ def missing(
     *,
     foresees: bool = False,
 ) -> list[VerdictRequested]:
-    """Return the questions to outside models that have no answer and were not tried, in order of time.
+    """Replay a period to find the requests to outside models that are unanswered and untried, in order of time.
 
-    Sets `asked.coverage`, which is complete if there are none. `known` learns the vetted texts. `opened` is the
-    archive of the span, if the caller has just opened it. `foresees` adds stand-ins for the second rounds that may
-    follow, which can be priced but not asked.
+    Sets `asked.coverage`, which is complete if there are none. `ask`, if given, gets each answer at once. `known`
+    receives the replay's events, so that models' tools can look up the texts that passed the filters. `opened` is the
+    span's archive, if the caller has just opened it. `foresees` adds dummy requests for the second rounds of voting
+    that may follow, which can be priced but not asked.
     """
     wants = replace(book, on_unrecorded="ask")
     source = opened or open_archive(span.archive, wants, span.start_ns, span.end_ns)
@@ -158,13 +160,14 @@ def record_span(
     opened: Archive | None = None,
     confirmed_usd: Decimal | None = None,
 ) -> Asked:
-    """Ask all questions that `recorded` and the cassette leave unanswered in a replay, and record the answers there.
+    """Ask the models every question of a replay that has no recorded answer, and save the answers in the cassette.
 
-    Recordings with the same `run` share one `per_run_usd`, until one that `ends` the run has all its answers.
-    A call that could take this one's spending above `confirmed_usd` raises OverConfirmedError instead.
+    Answers in `recorded` or in the cassette count as recorded. Calls with the same `run` id share one `per_run_usd`
+    budget, until a call with `ends` gets all its answers. A model call that could take this recording's spending above
+    `confirmed_usd` raises OverConfirmedError instead.
 
-    Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or a
-    key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
+    Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or an
+    API key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
     """
     known = Known.archived(book, *span[:3]) if book.has_tools else None
     with Recording(book, cassette, run or recorded_run(book, *span[:3]), known.lookup if known else None) as recording:
@@ -223,10 +226,11 @@ def estimate(
     *,
     first_rounds: bool = True,
 ) -> list[Estimate]:
-    """Return the estimated tokens and cost of a recording, by model. No model is asked. Raises as `record` does.
+    """Return, by model, the estimated tokens and cost of asking the questions that the cassette does not answer.
 
-    If the screen has yet to be asked, questions to the other models are unknown and not counted. A second round is
-    counted unless recorded answers rule it out. Without `first_rounds`, nothing else is.
+    No model is asked. While the screening model has not answered, the questions to the other models are unknown and not
+    counted. A second round of voting is counted unless recorded answers rule it out. With `first_rounds=False`, only
+    second rounds are counted. Raises ArchiveError if the cassette or the archive cannot be read.
     """
     asked = load_asked(cassette)
     left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event(), opened=opened, foresees=True)
@@ -303,7 +307,10 @@ def unanswered(asked: Asked) -> list[str]:
 
 
 def unusable(asked: Asked, above: float = 0.0) -> list[str]:
-    """Describe each model whose share of refusals and invalid answers is above a limit, whenever they were recorded."""
+    """Return a message for each model whose refusals and invalid answers exceed the fraction `above` of its requests.
+
+    Answers from earlier recordings count too.
+    """
     return [
         f"{bad:,} of {count.requests:,} answers of model {model!r} are no vote, and stay in the cassette"
         f" ({count.first_failure or 'no detail'})"

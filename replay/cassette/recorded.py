@@ -113,7 +113,7 @@ class RecordedVerdicts:
         return self._by_key.get((request.model, parameters, request.prompt_sha256), ())
 
     def mean_tokens(self, model: str, field: Literal["prompt_tokens", "reply_tokens"]) -> int:
-        """Return the mean count in a model's recorded answers, or 0 if it is unknown."""
+        """Return the mean number of prompt or reply tokens in a model's recorded answers, or 0 if it is unknown."""
         counts: list[int] = [getattr(verdict, field) for verdict in self._billed(model)]
         return sum(counts) // len(counts) if counts else 0
 

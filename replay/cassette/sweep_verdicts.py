@@ -30,7 +30,7 @@ class SharedGateway:
         self._gateway, self._answers = gateway, answers
 
     def answer(self, request: VerdictRequested) -> Verdict:
-        """Return the verdict on a request."""
+        """Return the cached verdict of an earlier backtest on the same request, or else ask the gateway."""
         place = request.id, request.prompt_sha256
         answer = self._answers.get(place)
         if answer is None:
@@ -49,7 +49,10 @@ class SharedAnswers:
         """By the settings that decide the questions, the most recently used last."""
 
     def for_run(self, book: Book) -> SharedGateway:
-        """Return the gateway of a run. Raises BookError, see `check_voters`."""
+        """Return a gateway for one backtest, which reuses the answers of earlier ones with the same voter settings.
+
+        Raises BookError if the book's voters do not match those of the recorded run; see `check_voters`.
+        """
         check_voters(self._run, book)
         asking = book.name, book.models, book.on_unrecorded, book.features, book.analysts, instruction_of(book)
         key = msgspec.json.encode((asking, parameters_of(book)))

@@ -74,7 +74,7 @@ class Pair(NamedTuple):
     sides: tuple[_Side, _Side]
 
     def described(self) -> Difference:
-        """Return the difference with its sentence and its fields."""
+        """Return this pair for display: a sentence that describes the event, and the fields that differ."""
         event, a, b, sides = self
         unequal = _differing_fields(a, b, sides) if a and b else ()
         fields = [FieldPair(path, *map(shown, map(msgspec.to_builtins, values))) for path, *values in unequal]

@@ -272,7 +272,7 @@ def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) 
 
 
 def check_allowed(book: Book, paths: Collection[str]) -> None:
-    """Raise BookError unless a form may change these settings."""
+    """Raise BookError unless a what-if may change all these settings, which are given as dotted paths."""
     allowed = [option.setting for option in _settings(book)]
     for path in paths:
         if path not in allowed and not re.fullmatch(rf"{re.escape(PARAMETER)}[\w.]+", path):

@@ -29,7 +29,10 @@ _INSTEAD = "use `quorum replay RUN`, `quorum explain` or `quorum compare`, which
 
 
 async def in_child(work: Callable[[], T]) -> T:
-    """Return what `work` returns. Raises QuorumError if it fails or exceeds a limit. Cancelling kills the child."""
+    """Call `work` in a child process with limits on time, memory and file size, and return its result.
+
+    Raises QuorumError if it fails or exceeds a limit. Cancelling kills the child.
+    """
     limits = MAX_MEMORY_BYTES, MAX_FILE_BYTES, 2 * MAX_S  # the last ends a child whose server was killed
     command = sys.executable, "-m", __name__
     child = await asyncio.create_subprocess_exec(

@@ -59,7 +59,7 @@ class Comparison(Compared, frozen=True, kw_only=True):
     equal_events: int
 
     def page(self, offset: int = 0, limit: int = PAGE) -> Comparison:
-        """Return the comparison with a part of its decisions."""
+        """Return a copy that lists at most `limit` of the differing events (`decisions`), starting at `offset`."""
         return msgspec.structs.replace(self, decisions=self.decisions[offset : offset + limit])
 
 

@@ -83,7 +83,7 @@ def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:
 
 
 def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:
-    """Return the two ways from a bar's open to its close: by its low first, and by its high first."""
+    """Return a bar's two possible price paths: open, low, high, close; and open, high, low, close."""
     first, high, low, last = bar.values[:4]
     return (
         (Leg("inside", first, low), Leg("inside", low, high), Leg("inside", high, last)),

@@ -70,7 +70,10 @@ class Clearing:
         return self.state.foreign_cash.get(currency, ZERO)
 
     def pay(self, currency: str, amount: Decimal, financed: Decimal = ZERO, rate: Decimal | None = None) -> None:
-        """Pay an amount in one currency; see `debits`."""
+        """Deduct an amount in `currency` from the account's cash. A negative amount is a credit.
+
+        A foreign amount is converted or charged to that currency's balance; see `debits` for `financed` and `rate`.
+        """
         state = self.state
         if currency != self.rates.home:
             amount, abroad = self.debits(currency, amount, financed, rate)
@@ -80,9 +83,11 @@ class Clearing:
     def debits(
         self, currency: str, amount: Decimal, financed: Decimal, rate: Decimal | None
     ) -> tuple[Decimal, Decimal]:
-        """Return what a payment takes from the book's own cash, and what it takes from a foreign balance.
+        """Split a payment into a debit in the book's currency and a debit to the balance in a foreign `currency`.
 
-        Its `financed` part is never exchanged. Without a `rate`, the last one applies.
+        If the book sets `foreign_cash: exchange`, a foreign amount is converted at `rate`, or else at the last rate,
+        except for its `financed` part, which is borrowed in that currency. Otherwise all of it goes to the foreign
+        balance.
         """
         if currency == self.rates.home:
             return amount, ZERO
@@ -92,7 +97,7 @@ class Clearing:
         return converted(subtract(amount, financed), rate), financed
 
     def rate(self, k: int) -> Decimal:
-        """Return the last rate of the `k`-th instrument's currency."""
+        """Return the last exchange rate from the `k`-th instrument's currency to the book's; 1 if they are the same."""
         return self._rate_of(self.rates.foreign[k]) if k in self.rates.foreign else ONE
 
     def _rate_of(self, currency: str) -> Decimal:
@@ -131,7 +136,7 @@ class Clearing:
         return held._replace(cost=converted(held.cost, rate), rate=rate)
 
     def holding(self, k: int) -> Holding:
-        """Return a position at its last price, in its quote currency."""
+        """Return the position in the book's `k`-th instrument, at its last price and in its quote currency."""
         own, price = self.state.held[k], exact(self.tape.read_one(k).last_price)
         return Holding(self.book.instruments[k], own.quantity, own.cost, price)
 
@@ -140,9 +145,11 @@ class Clearing:
         return {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
 
     def lacks_margin(self, k: int, quantity: Decimal, price: Decimal) -> bool:
-        """Return whether the account could not even maintain a new position, as after a liquidation.
+        """Return whether available funds are below the maintenance margin of a new position in instrument `k`.
 
-        Beside a cross position, the margin at a moment inside a bar is unknown, and `CrossMargin` judges afterwards.
+        That can happen after a liquidation. The result is False if the instrument already has a position, or if any
+        cross-margined position is open: the margin inside a bar is then unknown, and `CrossMargin` checks it
+        afterwards.
         """
         if self.state.held[k].quantity or next(self.cross(), None) is not None:
             return False
@@ -181,7 +188,10 @@ class Clearing:
         return max(expires_at + wait_ns, self.state.held[k].known_at) + 1
 
     def record(self, k: int, fill: OrderFilled, notional: Decimal, protects: str = "") -> None:
-        """Book a fill of this notional value in the `k`-th instrument. `protects` is as in its order."""
+        """Apply a fill of this notional value in the `k`-th instrument to the position and the cash.
+
+        For a stop or take-profit, `protects` is the id of its entry order, whose lot is reduced first.
+        """
         own, change = self.state.held[k], change_by(fill)
         if fill.side == "sell":
             notional = notional.copy_negate()
@@ -208,7 +218,10 @@ class Clearing:
         self.pay(self.rates.currency(k), action.cash.copy_negate(), subtract(self.rates.financed(k, own), before))
 
     def fund(self, k: int, rate: FundingSettled) -> list[Event]:
-        """Charge a rate on the position that was held at its time. A rate that is repeated is ignored."""
+        """Charge funding on the perpetual position that instrument `k` had at the rate's time, and return the payment.
+
+        The list is empty if there was no position, if the instrument is no perpetual, or if the rate is a repeat.
+        """
         if self.book.instruments[k].kind != "perpetual":
             return []
         own, held = self.state.held[k], self.holding(k)
@@ -226,7 +239,10 @@ class Clearing:
         return [self._charge(k, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
 
     def with_funding(self, k: int, held: Decimal, answers: list[Event], row: Moment) -> list[Event]:
-        """Return a bar's order reports, with the funding that its fills owe or get back; see `with_payments`."""
+        """Return a bar's order events (`answers`), with funding corrections for fills that preceded a funding time.
+
+        `k` is the instrument's index, and `held` its position before the bar. See `with_payments`.
+        """
 
         def payments(fill: OrderFilled) -> list[Event]:
             later = (each for each in self.state.held[k].fundings if each.at > traded_at(fill, row))
@@ -267,12 +283,15 @@ class Clearing:
         return [self.liquidate_at(k, price, at, moment.observed_at)]
 
     def cross(self) -> Iterator[int]:
-        """Yield the open positions that the whole account backs."""
+        """Yield the index of each instrument that has an open cross-margined position."""
         held, instruments = self.state.held, self.book.instruments
         return (k for k in self.contracts if held[k].quantity and instruments[k].margin_mode == "cross")
 
     def is_judged_jointly(self, k: int, moment: Moment) -> bool:
-        """Return whether a row is the bar of one of several cross positions, which are left to `CrossMargin`."""
+        """Return whether liquidation on this bar is left to `CrossMargin`, which checks several positions together.
+
+        That is the case if instrument `k` and at least one other have cross-margined positions. It is False for ticks.
+        """
         if moment.kind != BAR or not self.state.held[k].quantity:
             return False
         instrument = self.book.instruments[k]

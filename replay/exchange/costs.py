@@ -55,7 +55,7 @@ def usual_overrun_pct(bar_ns: float) -> float:
 
 
 class Deal(msgspec.Struct, frozen=True, gc=False):
-    """What the fee of a fill depends on."""
+    """The details of a fill that determine its fee, such as its side, its size and whether it was maker or taker."""
 
     side: Side
     quantity: Decimal
@@ -185,10 +185,11 @@ class Costs:
         return plain(quantize(fee, FEE_STEP))
 
     def capped(self, quantity: Decimal, side: Side, moment: Moment, traded: Decimal) -> Decimal:
-        """Cap a fill at the allowed share of a bar's or tick's volume, less what was `traded`, in whole lots.
+        """Return `quantity`, reduced to whole lots if it exceeds the allowed share of a bar's or tick's size.
 
-        The size of a row is a bar's volume, a trade's size, or the quoted size that the order would take. A bar
-        without volume sets no limit: unless it is a suspension, which fills nothing anyway, its volume is missing.
+        `traded` is how much of that share earlier fills have used. The size is a bar's volume, a trade's size, or the
+        quoted size that the order would take. A bar without volume sets no limit: unless it is a suspension, which
+        fills nothing anyway, its volume is missing.
         """
         size = moment.values[4 if moment.kind == BAR else 1 if moment.kind == TRADE else 3 if side == "buy" else 2]
         if not size and moment.kind == BAR:

@@ -48,12 +48,16 @@ class CrossMargin:
             self._state.unjudged_at, self._state.judge_by = ends_at, bar.observed_at + patience
 
     def missing(self) -> list[int]:
-        """Return the positions whose bars are still awaited."""
+        """Return the indexes of the cross-margined instruments whose bars the liquidation check still waits for."""
         seen, ends_at = self._clearing.tape.read(), self._state.unjudged_at
         return [k for k in self._clearing.cross() if seen[k].source == BAR and seen[k].last_at < ends_at]
 
     def judge(self, now: int, trade: Callable[[Listing, Moment], list[Event]]) -> list[Event]:
-        """Let the orders `trade` on the pending bars, and liquidate the positions before or after that."""
+        """Run the delayed liquidation check, match orders against the bars held back for it, and return the events.
+
+        `trade` matches one instrument's orders against a bar. Liquidation comes first, unless an order would fill
+        before the price reaches the liquidation level. The positions that remain after the fills are checked again.
+        """
         state, listings, breach = self._state, self._listings, self._breach(self._paths())
         pending = {k: bar for k in self._clearing.contracts if (bar := state.held[k].pending_bar)}
         escapes = any(listings[k].trades_before(bar, float(breach[k][0])) for k, bar in pending.items() if k in breach)

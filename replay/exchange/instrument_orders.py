@@ -139,7 +139,7 @@ class Listing:
             order.level = float(level)
 
     def await_row(self, order: Working) -> None:
-        """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
+        """Set `order.awaits_row` if its cancel or expiry must wait for the next bar, which may have filled it first."""
         order.awaits_row = awaits_row(order, self._clearing.tape, self.index, self.calendar, self.held.orders.values())
 
     def follow(self, action: ActionApplied) -> list[Event]:
@@ -202,7 +202,7 @@ class Listing:
         return events
 
     def pass_open(self, bar: Moment) -> list[Event]:
-        """Return what a bar's open does to the market orders. `pass_row` follows when the bar has closed."""
+        """Fill market orders at a bar's open, and return the resulting events. Call `pass_row` once it has closed."""
         events, self._traded = list[Event](), self.held.traded_at_open
         orders = [
             each
@@ -224,7 +224,10 @@ class Listing:
         return events
 
     def end_on_time(self, order: Working) -> list[Event]:
-        """End an order whose time is up, unless the open of the coming bar may have filled it."""
+        """End an order whose cancel or expiry is due, and return that event.
+
+        Return an empty list, and keep the order, if the coming bar may show that it filled first.
+        """
         if is_offer(order) and (seen := self._clearing.tape.read_one(self.index)).source == BAR:
             if order.cancel_reason is None:
                 self.await_row(order)  # when it arrived, the bar of its expiry was not known
@@ -240,7 +243,7 @@ class Listing:
             self.held.withdrawn += (order,)
 
     def count_avoided(self, bar: Moment) -> None:
-        """Add to `avoided_loss` what the withdrawn entries would have lost by this bar's close, had they filled."""
+        """Add to `avoided_loss` what entry orders that ended in this bar would have lost by its close, if filled."""
         withdrawn, self.held.withdrawn = self.held.withdrawn, ()
         for order in withdrawn if bar.kind == BAR else ():
             first, high, low, close = bar.values[:4]
@@ -251,7 +254,7 @@ class Listing:
                 self.held.avoided_loss += self._in_money(order.open, max(loss, 0.0))
 
     def trades_before(self, bar: Moment, price: float) -> bool:
-        """Return whether an order trades at a bar's open, or on the way from there to another price."""
+        """Return whether any open order would fill at a bar's open, or as the price moves from there to `price`."""
         first = bar.values[0]
         early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
         waiting = [each for each in early if _is_active(each, bar, from_open=True)]
@@ -645,7 +648,10 @@ class Listing:
         return self.end(order, order.ends_at, max(order.ends_at + self._latency_ns, known_at), order.cancel_reason)
 
     def end(self, order: Working, at: int, observed_at: int, reason: str | None, kind: Ending = OrderCanceled) -> Event:
-        """End an order, as expired if there is no reason. That is observed no earlier than the order's last event."""
+        """Remove an order and return its final event: of type `kind`, or an expiry if `reason` is None.
+
+        The event occurs at `at`. It is observed at `observed_at`, but no earlier than the order's previous event.
+        """
         del self.held.orders[order.request.id]
         return ending(kind, order.request, order.answers, self._book, (at, max(observed_at, order.told_at)), reason)
 

@@ -104,6 +104,10 @@ def day_offset_ns(calendar: Calendar | None) -> int:
 
 
 def trading_day(row: Moment, offset_ns: int, *, at_open: bool) -> int:
-    """Return the number of the day of a fill. In a bar of several days, one after the open counts for the last day."""
+    """Return the trading day of a fill on this bar or tick, in days since 1970.
+
+    Trading days change `offset_ns` after midnight UTC. In a bar of several days, a fill `at_open` belongs to the first
+    day, and any other fill to the last.
+    """
     is_later = not at_open and row.kind == BAR and row.values[5] > NS_PER_DAY
     return ((row.last_at if is_later else row.starts_at) - offset_ns) // NS_PER_DAY

@@ -63,15 +63,17 @@ def opening_ns(starts_at: int, ends_at: int) -> int:
 
 
 def is_offer(order: Working) -> bool:
-    """Return whether an order waits for a price and protects nothing: it is a limit order or a stop entry."""
+    """Return whether an order is a limit order, or a stop entry that has not been triggered yet."""
     return order.request.order_type == "limit" or (order.request.is_stop_entry and not order.triggered)
 
 
 def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None, working: Iterable[Working]) -> bool:
-    """Return whether a bar that is not known yet may have filled an order before the order's end.
+    """Return whether an order's cancel or expiry must wait for the next bar, which may show that it filled first.
 
-    A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives
-    and ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
+    `index` is the instrument's, and `working` are its open orders.
+
+    A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives and ends
+    inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
 
     The end of a limit order or a stop entry waits for an open after a break, which may gap through it. A cancel also
     waits for an open at which the order may take, and for a bar that has ended. Otherwise a loss on one instrument
@@ -177,7 +179,7 @@ def stays_marketable(order: Working, moment: Moment) -> bool:
 
 
 def would_lose(entry: Working, guard: Working, hit: Hit, moment: Moment, price: float) -> bool:
-    """Return whether an entry at `price` would trigger its stop at once, or trade at or beyond its own target."""
+    """Return whether an entry at `price` would already be at or beyond `guard`, its own stop or take-profit order."""
     is_stop = guard.request.order_type == "stop"
     if is_stop and hit.liquidity == "maker":  # a resting order has traded before the price moves on
         price = entry.level

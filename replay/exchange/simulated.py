@@ -229,7 +229,7 @@ class SimulatedExchange:
         return []
 
     def hasten_cancels(self, sent_at: int) -> None:
-        """Treat the cancels of entries that are on their way as sent no later than this time, in ns."""
+        """Backdate the pending cancels of entry orders, as if they had been sent no later than `sent_at`, in ns."""
         for listing in [self._listings[k] for k in sorted(self._with_orders)]:
             for order in listing.held.orders.values():
                 if order.request.role == "entry" and order.cancel_reason is not None:
@@ -254,7 +254,7 @@ class SimulatedExchange:
         return first_touch(self.watch, frame, lo, hi)
 
     def absorb(self, frame: Frame, lo: int, hi: int) -> None:
-        """Accept rows [lo, hi), which affect no order."""
+        """Record the market data in rows [lo, hi) without matching orders. The rows must not affect any order."""
         self._tape.add(frame, lo, hi)
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
@@ -292,9 +292,10 @@ class SimulatedExchange:
         return events
 
     def on_open(self, frame: Frame, row: int, now: int, until: int) -> list[Event]:
-        """Return the fills of market orders at the open of a coming bar, if that lies before `until`.
+        """Fill market orders at the open of the bar in `row`, before it has closed, and return the events.
 
-        They are known at that open, or `now` if that is later. The row must still be passed in its turn.
+        Nothing happens if the bar opens after `until`, in ns. The fills are observed at the open, or at `now` if that
+        is later. The row must still be passed to `on_row` or `absorb` in its turn.
         """
         listing = self._listings[index := frame.instrument.item(row)]
         if not listing.held.orders or listing.held.pending_bar or frame.kind.item(row) != BAR:

@@ -45,7 +45,7 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     """The last price before it; 0 if there is none."""
 
     def offers(self, taker: Side) -> dict[float, float]:
-        """Return the sizes that a side can take, by price, best first."""
+        """Return the order-book sizes by price, best first: the asks if `taker` is a buyer, and otherwise the bids."""
         return self.sides[taker == "buy"]
 
 

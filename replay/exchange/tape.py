@@ -40,7 +40,7 @@ class Tape:
         """First unread row of the instruments that have been read beyond `_lo`."""
 
     def add(self, frame: Frame, lo: int, hi: int) -> None:
-        """Append the rows [lo, hi)."""
+        """Buffer the market data in a frame's rows [lo, hi), which must follow the rows added before."""
         if lo == hi:
             return
         if frame is not self._frame:
@@ -120,7 +120,10 @@ def is_covered(seen: Seen, opened_at: int, length_ns: int) -> bool:
 
 
 def is_quoted(seen: Seen, traded_at: int) -> bool:
-    """Return whether an instrument still has quotes at the time of a trade."""
+    """Return whether an instrument's quotes are still current at `traded_at`, the time of a trade in ns.
+
+    They are not if it has none, or if only trades have arrived for longer than `QUOTE_TIMEOUT_NS`.
+    """
     since = seen.unquoted_since
     return seen.source == QUOTE and (since == 0 or traded_at - since <= QUOTE_TIMEOUT_NS)
 

@@ -59,14 +59,14 @@ class Played:
         self._placed_at: dict[str, int] = {}
 
     def journal(self, event: Event) -> None:
-        """Process an input."""
+        """Note an input event's type. Keep it if it is a fill, and count market orders that did not fill at once."""
         self.inputs.add(type(event))
         if type(event) is OrderFilled:
             self.fills.append(event)
             self.waited += self._placed_at.pop(event.order, event.observed_at) < event.observed_at
 
     def derived(self, event: Event) -> None:
-        """Process an event of the desk."""
+        """Note from the desk's output when each market order was placed, and whether the book was ever short."""
         if type(event) is OrderRequested and event.order_type == "market" and not event.auction:
             self._placed_at[event.id] = event.observed_at
         elif type(event) is PositionChanged and event.quantity < ZERO:
@@ -93,7 +93,10 @@ class Replays:
         ), played
 
     def under(self, conditions: Conditions) -> Played:
-        """Return the result under other conditions, once the run has been reproduced. Raises QuorumError."""
+        """Repeat the backtest under other conditions, such as without fees, and return the result.
+
+        Call `reproduce` first. Raises QuorumError, for example if the book now asks questions that the run did not ask.
+        """
         missing, played = self._answers.missing, self._play(conditions)
         if self._answers.missing > missing:
             raise BookError("the book asks questions that the run did not ask; replay it without `rag`")

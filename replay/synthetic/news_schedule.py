@@ -67,7 +67,10 @@ def _story(rng: np.random.Generator, bar_min: int) -> Story:
 
 
 def impulses(scenario: Scenario, index: int, day: int) -> Floats:
-    """Return what the stories of today and yesterday add to the return of each minute of today."""
+    """Return the price return that news adds to each minute of `day`, for the scenario's instrument `index`.
+
+    Stories from the day before count too, because their effect is delayed.
+    """
     both = np.zeros(2 * MINUTES)
     for offset, published in ((0, day - 1), (MINUTES, day)):
         for story in stories_of(scenario, index, published) if published >= 0 else ():

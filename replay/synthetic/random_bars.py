@@ -50,7 +50,7 @@ class Bars(NamedTuple):
 
 
 def generator(*key: int) -> np.random.Generator:
-    """Return the random generator for a key: the seed, then numbers for the part that is drawn."""
+    """Return a random generator seeded with these integers: the main seed, then numbers that select one stream."""
     return np.random.Generator(np.random.PCG64(list(key)))
 
 
@@ -91,9 +91,10 @@ def bars_through(
 
 
 def walk(bars: int, seed: int) -> Iterator[Bars]:
-    """Yield a walk of `bars` bars in blocks of at most `BLOCK_BARS`. Raises ValueError if `bars` is not positive.
+    """Yield a random walk of `bars` one-minute bars, in blocks of at most `BLOCK_BARS`.
 
-    Prices are multiples of 0.01 and at least 0.01; volumes are multiples of 0.001.
+    Prices are multiples of 0.01 and at least 0.01; volumes are multiples of 0.001. Raises ValueError if `bars` is not
+    positive.
     """
     if bars <= 0:
         raise ValueError(f"a market needs at least one bar, not {bars}")
@@ -128,7 +129,10 @@ def bars_table(bars: Bars, key: str, bar_min: int = 1) -> pa.Table:
 
 
 def write_bars(path: Path, rows: int, seed: int, key: str = "WALK/USD@synthetic") -> None:
-    """Write a walk as one Parquet file in archive columns. If its folder is `bars/`, the parent is an archive."""
+    """Write a random walk of `rows` one-minute bars for the instrument `key`, as a Parquet file in the archive format.
+
+    If the file's folder is named `bars`, that folder's parent can be used as an archive.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     times = dict.fromkeys(("number", "occurred_at", "observed_at"), "DELTA_BINARY_PACKED")
     with pq.ParquetWriter(

@@ -54,7 +54,11 @@ class Scenario(NamedTuple):
             raise ValueError("instruments must have at least one entry, and none twice")
 
     def rng(self, drawn: int, *key: int) -> np.random.Generator:
-        """Return the generator for one part of one day. No other part uses it."""
+        """Return an independent, reproducible random generator for one component of the synthetic market.
+
+        `drawn` names the component, such as `TICKS`. `key` has further numbers, such as the instrument's index and the
+        day.
+        """
         return generator(self.seed, drawn, *key)
 
     @property

@@ -122,7 +122,10 @@ class EventLog(BookLog):
 
     @abstractmethod
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
-        """Yield the events of these types that contain one of the marks, newest first. See `Finder`."""
+        """Yield the events of these types whose encoding contains one of the byte strings `marks`, newest first.
+
+        The types must belong to one topic. `span` is a range of `observed_at` that may be used to narrow the search.
+        """
 
     @abstractmethod
     def tail(self, topic: str, book: str = "", since: int = 0) -> Tail:

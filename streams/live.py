@@ -62,9 +62,10 @@ def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
 
 
 def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[Role, str]]]:
-    """Return the roles of a worker's own process, and each child's role with the suffix of its name.
+    """Divide roles among up to `processes` processes. Return the main process's roles, and one role per child.
 
-    Once each role has a process, the rest run further desks, which share the partitions as those of other workers do.
+    Each child's role comes with a suffix for its worker name. Once each role has a process, the remaining processes run
+    further desks, which share the partitions as those of other workers do.
     """
     children = [(role, "") for role in BUSIEST if role in roles][: len(roles) - 1]
     children += [(role, f".{n}") for role in roles if role == "desk" for n in range(2, PARTITIONS + 1)]

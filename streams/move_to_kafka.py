@@ -69,7 +69,10 @@ log = getLogger("quorum.moving")
 
 
 class Move(Part):
-    """The move of one book. Call `prepare`, then run it as a part while the roles run."""
+    """Moves one book from its SQLite log to Kafka, with its history and its open positions.
+
+    Call `prepare`, then run it as a worker part while the roles run.
+    """
 
     def __init__(self, source: EmbeddedLog, kafka: Kafka, operator: str) -> None:
         self.source, self._store, self._name = source, source.store, source.book
@@ -86,7 +89,10 @@ class Move(Part):
         )
 
     def start(self, file: Book, others: Sequence[Book]) -> Start:
-        """Return the settings to move with. Raises BookError if the file has edits, or `others` share an account."""
+        """Return the settings with which the book continues on Kafka.
+
+        Raises BookError if `file` has edits that the book does not run with, or if one of `others` shares its account.
+        """
         registry = loaded_registry(self.source)
         start = start_of(registry, file)
         if edits := ", ".join(path for path, _, _ in differences(registry.book(file.name), start.book)):
@@ -117,7 +123,7 @@ class Move(Part):
                 self._save(producer)
 
     def turns(self) -> Turns:
-        """Ask the sequencer until it has taken the book over, then start it."""
+        """Announce the book to Kafka's sequencer until that takes it over, then start it by copying its settings."""
         while not self._has_journal():
             yield 0
             self._announce()

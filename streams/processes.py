@@ -40,7 +40,10 @@ log = getLogger("quorum.worker")
 
 
 class Job(NamedTuple):
-    """What a child does. It is pickled into a pipe, so that no secret is in a command line."""
+    """The work that a child process runs, with its settings for logs and metrics.
+
+    It is pickled into a pipe, so that no secret is in a command line.
+    """
 
     work: Callable[[Health, threading.Event], None]
     """The function that the child runs. It must return when the `threading.Event` passed to it is set."""
@@ -124,7 +127,7 @@ class Child(Part):
 
 
 def main(descriptor: int) -> NoReturn:
-    """Do the job that comes through the pipe, and exit without waiting for any thread."""
+    """Run a child process: read a `Job` from the pipe `descriptor`, run it, and exit without waiting for any thread."""
     faulthandler.enable()
     watch_threads()
     pipe, stopping, threads, code = Connection(descriptor), threading.Event(), Threads(), 0

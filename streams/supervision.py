@@ -31,7 +31,7 @@ def tune_interpreter() -> None:
 
 
 class Part(ABC):
-    """Work that runs in its own thread, such as that of one partition."""
+    """A component of a worker that runs in its own thread, such as a feed or one partition's sequencer."""
 
     @abstractmethod
     def turns(self) -> Turns:
@@ -121,7 +121,10 @@ def why_failed(_part: str, error: BaseException) -> str:
 
 
 def supervise(explain: Explain, health: Health, name: str, make: Callable[[], Part], stopping: threading.Event) -> None:
-    """Run a part until `stopping` is set. After a failure, wait and run a new one, which starts from the log."""
+    """Build a part with `make`, and run it until `stopping` is set. After a failure, wait and build a new one.
+
+    The part's state is reported to `health` under `name`. `explain` returns the message for an expected error.
+    """
 
     def work() -> None:
         part = make()

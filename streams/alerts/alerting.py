@@ -59,7 +59,7 @@ log = getLogger("quorum.alerts")
 
 
 class Alerting(Part):
-    """Finds and delivers alerts, from the state in the log."""
+    """Base class of the alerts role, which scans the event log for problems and fills and sends notifications."""
 
     def __init__(self, event_log: EventLog, dispatch: Dispatch) -> None:
         self._event_log, self._dispatch = event_log, dispatch
@@ -84,7 +84,10 @@ class Alerting(Part):
         return ()
 
     def turns(self) -> Turns:
-        """Scan and deliver. Raises if the log fails or another worker has taken over."""
+        """Scan the event log for things to report, and deliver the notifications, until stopped.
+
+        Raises if the log fails or another worker has taken over.
+        """
         routes, outbox = self._dispatch.routes, self._open_outbox()
         for name in outbox.unreachable():
             log.warning("alerts wait for a channel that the routes no longer have", extra={"channel": name})
@@ -182,7 +185,10 @@ def _ping(url: str) -> None:
 
 
 class Sentinel(Part):
-    """Reports that the log cannot be used. Its outbox is in memory, so each process reports each outage."""
+    """Sends an alert when the event log itself, such as Kafka, is unreachable.
+
+    It keeps its notifications in memory instead of in the log, so every process reports every outage.
+    """
 
     def __init__(self, where: str, check: Callable[[], str], dispatch: Dispatch, kind: NoticeKind = "broker") -> None:
         """`check` returns why the log cannot be used, or an empty string. `where` names it, and `kind` the alert."""

@@ -61,7 +61,10 @@ class ChatListener(Part):
         """Why the last poll failed; empty if it succeeded."""
 
     def turns(self) -> Turns:
-        """Listen, also through Telegram's outages and while the log cannot be written."""
+        """Poll Telegram for commands, carry them out and reply, until stopped.
+
+        Outages of Telegram or of the event log do not end the loop.
+        """
         failures = 0
         while True:
             try:

@@ -64,7 +64,10 @@ class Conditions:
         self._marks: dict[str, deque[Mark]] = defaultdict(deque)
 
     def on_journal(self, frame: bytes, written_at: int) -> None:
-        """Note the prices in a journal record, and that its sequencer was alive at `written_at`."""
+        """Note from a journal record when each instrument last had a price, and that the sequencer was alive.
+
+        `frame` is the record's value, and `written_at` is when it was written, in ns.
+        """
         try:
             entries = _entries(frame)
         except UNREADABLE:
@@ -162,7 +165,11 @@ class Incidents:
         self._changed_at: dict[str, int] = {}
 
     def update(self, problems: Iterable[Problem], now: int) -> None:
-        """Compare all current problems with the open incidents. Those of breakers end with `BreakerReset` instead."""
+        """Open an incident for each new problem, and resolve those whose problem is gone, after the grace period.
+
+        `problems` must be all that exist at `now`, in ns. Incidents of circuit breakers are left alone, because a
+        `BreakerReset` event ends them.
+        """
         found = {problem.incident: problem for problem in problems}
         known = {name: each for name, each in self._outbox.open_incidents().items() if "/breaker/" not in name}
         shared = {known[name].cause for name in found if name in known}

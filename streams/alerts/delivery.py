@@ -51,7 +51,7 @@ class Courier(Part):
         self._resume_at = 0
 
     def turns(self) -> Turns:
-        """Deliver. Raises if a delivery cannot be recorded."""
+        """Send the channel's pending notifications until stopped. Raises if a delivery cannot be recorded."""
         yield 0
         while True:
             yield 0 if self.step() else IDLE_S
@@ -99,7 +99,7 @@ class Courier(Part):
 
 
 def start_couriers(dispatch: Dispatch, outbox: Outbox, threads: Threads) -> list[Courier]:
-    """Run a courier for each channel."""
+    """Start one thread per alert channel to deliver the outbox's notifications, and return their `Courier`s."""
     couriers = [Courier(name, dispatch, outbox) for name in dispatch.channels]
     for courier in couriers:
         threads.run_once(courier.name, courier)

@@ -25,7 +25,9 @@ log = getLogger("quorum.alerts")
 
 
 def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]) -> Iterator[NoticeQueued]:
-    """Yield a notification for each fill among one book's position changes, whose reasons must be in `TOLD`.
+    """Yield a notification for each fill among one book's position changes.
+
+    Pass only changes caused by a fill, by a fee in the base asset or by dust (see `TOLD`).
 
     `book` is None if its settings are unknown. The details of all fills are looked up in one pass over each topic, and
     a notification says so if a detail cannot be found.

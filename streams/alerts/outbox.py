@@ -35,7 +35,10 @@ def notice_of(
     book: str = "",
     **fields: Any,  # noqa: ANN401 - those of the event
 ) -> NoticeQueued:
-    """Return a notice. The same `origin` gives the same id, and an id is queued only once."""
+    """Build a notification event for the outbox, dated `at`, in ns.
+
+    Its id is derived from `origin`, such as the id of the event that it reports, so the outbox queues it only once.
+    """
     fields |= {"kind": kind, "severity": severity, "text": text[:MAX_NOTE_CHARS]}
     id = derived_id(origin, "notice", 0)
     return NoticeQueued(id=id, key=id, occurred_at=at, observed_at=at, book=book, **fields)
@@ -104,7 +107,10 @@ class Outbox:
             self._stage(replace(ended, observed_at=max(at, began.observed_at)))  # or it could be deleted first
 
     def commit(self, now: int, offsets: dict[str, int] | None = None) -> None:
-        """Record the added notices together with the offsets that they were read up to, and release them."""
+        """Write the notifications added since the last commit to the log, which makes them available for delivery.
+
+        `offsets` say how far the scanned topics have been read, and are saved in the same write.
+        """
         events: list[Event] = [*self._added]
         if offsets and offsets != self.offsets:
             fields = {"key": "offsets", "offsets": dict(offsets)}

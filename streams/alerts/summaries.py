@@ -27,7 +27,10 @@ MARK_DELAY_NS = 10 * NS_PER_S
 
 
 def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: int) -> None:
-    """Add the summaries that are due at `now`, in ns, and that a route wants. Raises if the log cannot be read."""
+    """Queue each book's daily summary notification, if it is due at `now`, in ns, and is routed to a channel.
+
+    Raises if the log cannot be read.
+    """
     due_at = outbox.routes.summary.last_before(now)
     names = (book.name for book in registry.books if registry.started_at(book.name) < due_at)
     blanks = (notice_of(f"{name}/summary/{due_at}", "summary", "info", "", at=now, book=name) for name in names)

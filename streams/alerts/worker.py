@@ -57,17 +57,17 @@ log = getLogger("quorum.alerts")
 
 
 def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -> Membership:
-    """Return the part that stands by, and delivers alerts while no other worker does."""
+    """Return the worker part that delivers alerts. If several workers run it, one is active and the others stand by."""
     return Membership(kafka, "alerts", NOTICES, lambda _: Alerter(kafka, dispatch), health=health, worker=worker)
 
 
 def kafka_sentinel(kafka: Kafka, dispatch: Dispatch) -> Sentinel:
-    """Return the part that reports an unreachable cluster or topic."""
+    """Return the worker part that sends an alert when the Kafka cluster or one of its topics is unreachable."""
     return Sentinel("Kafka", partial(why_unreachable, kafka, (NOTICES, ORDERS, *READ)), dispatch)
 
 
 class Alerter(Alerting):
-    """Finds and delivers alerts, from the state on Kafka."""
+    """The alerts role on Kafka: scans the topics for problems and fills, and sends notifications."""
 
     def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
         super().__init__(KafkaLog(kafka), dispatch)
@@ -223,7 +223,10 @@ class LakeLag:
 
 
 def progress_of(kafka: Kafka, cluster: Cluster, assigned: Collection[Place]) -> dict[Place, tuple[int, int]]:
-    """Return the archived offset and the end of the archivers' partitions, which are named as on the cluster."""
+    """Return the archived offset and the end offset of each partition in `assigned`; empty if Kafka fails.
+
+    Topic names include the namespace in `assigned`, but not in the result.
+    """
     topics = {kafka.name(topic.name): topic.name for topic in TOPICS}
     places = [(topics[name], n) for name, n in assigned if name in topics]
     if not places:

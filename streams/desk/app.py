@@ -96,9 +96,10 @@ class JournalAgent(Protocol):
         """Note which partitions this worker has after a rebalance."""
 
     def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
-        """Process consecutive records of a partition, and return an offset before which none is needed any more.
+        """Process consecutive records of a journal partition, and return the first offset that is still needed.
 
-        If the group has lost its offsets, the records come from the journal's start, and the agent is far ahead.
+        That offset may lie far beyond these records: if the consumer group has lost its offsets, they come from the
+        journal's start, while the agent has resumed from a snapshot.
         """
 
 

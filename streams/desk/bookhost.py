@@ -41,7 +41,7 @@ Write-offs are excluded, because a late repeat could remove a newer position fro
 
 
 class HostState(msgspec.Struct, frozen=True):
-    """Content of a snapshot."""
+    """The content of a desk's snapshot: the encoded book, counts of its output, and the software that wrote it."""
 
     book: bytes
     orders: int
@@ -272,7 +272,7 @@ class BookHost:
 
     @property
     def bars_needed(self) -> int:
-        """How many bars must close before the book can decide. A strategy file says that in its answers."""
+        """The number of further bars that the book needs to warm up. A strategy file reports its own number."""
         desk = self.running.desk
         if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
             return self._strategy_needs

@@ -13,14 +13,18 @@ from quorum.schemas.events.operations import JournalProcessed
 
 
 def part_key(book: str, part: str = "") -> str:
-    """Return the key of a part's records about a book; without `part`, the desk's key."""
+    """Return the record key for a component's progress or state on a book: `PART/BOOK`, or `BOOK` for the desk."""
     return f"{part}/{book}" if part else book
 
 
 def processed(
     name: str, book: str, seq: int, at: int, *, part: str = "", due: int = NEVER, **more: object
 ) -> JournalProcessed:
-    """Return the progress record with id `name`: a part has processed entry `seq` and reached the time `at`, in ns."""
+    """Build the progress report that a component has processed a book's journal up to entry `seq`.
+
+    `name` is the event's id. `part` names the component, and is empty for the desk. `at` is the time that it has
+    reached, and `due` is when it next has something to do, both in ns.
+    """
     fields: Any = more
     key, due = part_key(book, part), 0 if due == NEVER else due
     return JournalProcessed(id=name, key=key, occurred_at=at, observed_at=at, book=book, seq=seq, due=due, **fields)

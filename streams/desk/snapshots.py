@@ -59,13 +59,13 @@ def restore(
     *,
     since_upgrade: bool = False,
 ) -> dict[str, int]:
-    """Restore each of `books`, by key, from its newest intact state, and return the journal offsets to resume from.
+    """Restore each of `books` from its newest intact snapshot, and return the journal offsets to resume from, by key.
 
-    A book without a state resumes at its first entry. With `before`, states that resume at a later offset are skipped.
-    So are the states of desks and strategies that do not belong to the journal. The topic is read once for all books.
+    A book without a snapshot resumes at its first entry. Snapshots of desks and strategies are skipped if the journal
+    no longer has their entry, as after it was restored to an earlier point. The topic is read once for all books.
 
-    With `since_upgrade`, the state of the last upgrade counts even if it is later than `before`. Other software has
-    decided until then, so those entries cannot be repeated.
+    With `before`, snapshots that resume at a later offset are skipped too. `since_upgrade` exempts the snapshot taken
+    at the last software upgrade, because this version cannot repeat the decisions before it.
     """
     starts: dict[str, int] = {}
     pending = {key.encode(): key for key in books}

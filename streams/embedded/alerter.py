@@ -15,7 +15,7 @@ from quorum.streams.embedded.store import Cursor
 
 
 class Alerter(Alerting):
-    """Finds and delivers alerts, from the state in the file."""
+    """The alerts role for a SQLite log: scans it for problems and fills, and sends notifications."""
 
     def __init__(self, event_log: EmbeddedLog, dispatch: Dispatch) -> None:
         super().__init__(event_log, dispatch)

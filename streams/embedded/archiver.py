@@ -36,7 +36,7 @@ log = getLogger("quorum.archiver")
 
 
 class Archiver(Part):
-    """Archives the log whose folder this process owns."""
+    """Moves old events from a book's SQLite log to Parquet files. It runs in the process that runs the book."""
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], lake: str = "") -> None:
         """`lake` is an absolute path or `s3://BUCKET/PREFIX`. Without it, new files stay in the book's folder."""
@@ -47,7 +47,11 @@ class Archiver(Part):
         """The last row of the next segment, once that is known."""
 
     def turns(self) -> Turns:
-        """Archive. A failure is an alert, and leaves the process healthy: nobody should restart the book for it."""
+        """Move old events to Parquet at intervals, until stopped.
+
+        A failure causes an alert and a later retry. The process stays healthy, because a restart of the book would not
+        help.
+        """
         while True:
             yield LOOK_S
             try:

@@ -27,7 +27,10 @@ from quorum.streams.supervision import Part, Turns, until_stopped
 
 
 class Gateway(Part):
-    """Answers the book's questions that are still open. The desk ends the others at their deadlines."""
+    """Sends a book's questions from its SQLite log to the models, and stores their verdicts.
+
+    Questions past their deadline are skipped, because the desk ends those itself.
+    """
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], books: Sequence[Book]) -> None:
         """`books` has the book, if it asks models."""
@@ -44,7 +47,7 @@ class Gateway(Part):
             answering.drain()
 
     def open(self) -> Answering:
-        """Return the models, with the last day's spending and answers."""
+        """Build the `Answering` that calls the models, with the last day's spending and verdicts from the log."""
         publish = self._log.publisher(self._clock).publish
         answering = Answering(self._books, publish, self._clock, outside=live_clients(self._log))
         calls = [call for call in self._recent(CALLS) if isinstance(call, ModelCall)]
@@ -57,7 +60,7 @@ class Gateway(Part):
         return answering
 
     def answer(self, answering: Answering, requests: Sequence[Event]) -> None:
-        """Ask the new requests, and store the verdicts that are ready."""
+        """Start the model calls and document searches that `requests` ask for, and store the results that are ready."""
         questions = (each for each in requests if self._books and isinstance(each, QuestionAsked))
         for request in requests_of(questions).values():
             if request.deadline_at > self._clock() and not answering.is_answered(request.id):
@@ -69,7 +72,10 @@ class Gateway(Part):
             account.update_metrics()
 
     def append(self, event: CallEvent) -> None:
-        """Store a call's start, or raise LogError. If its end is lost, the call counts at its worst-case cost."""
+        """Store the start or the end of a model call in the log.
+
+        Raises LogError if a start cannot be stored. If an end cannot be stored, the call counts at its worst-case cost.
+        """
         with suppress(*(() if isinstance(event, ModelCallStarted) else (LogError,))):
             self._log.store.append([(CALLS, event)], self._clock())
 

@@ -72,7 +72,7 @@ class Uncommitted:
 
 
 class Trading:
-    """A book's desk and its paper account, as far as the log has stored their output."""
+    """A book's desk and its paper account, restored from the snapshots and the journal in its SQLite log."""
 
     def __init__(self, event_log: EmbeddedLog, now: int) -> None:
         """Restore both from their snapshots, and repeat the journal since. This writes nothing."""
@@ -161,7 +161,10 @@ class Trading:
 
 
 class Host(Part):
-    """Runs the book of a log whose folder this process owns."""
+    """Runs the sequencer, the desk and the paper executor of one book in one thread, on its SQLite log.
+
+    The process must hold the lock on the book's folder.
+    """
 
     def __init__(
         self, event_log: EmbeddedLog, clock: Callable[[], int] = time.time_ns, latest: Callable[[], int] | None = None
@@ -173,7 +176,10 @@ class Host(Part):
         self._sequenced, self._decided = metrics.SequencerMeter(0), metrics.DeskMeter(0)
 
     def turns(self) -> Turns:
-        """Decide until the book is retired. Raises LogError if the file fails, ReplacedError if it is sealed."""
+        """Recover from the log, then journal and process inputs until stopped or until the book is retired.
+
+        Raises LogError if the SQLite file fails, and ReplacedError if the book has been moved to Kafka.
+        """
         self.recover()
         self._store.watch(self._inputs, is_watching=True)
         try:
@@ -193,7 +199,7 @@ class Host(Part):
     # Recovery
 
     def recover(self) -> None:
-        """Continue from the log. Afterwards, `turn` may be called."""
+        """Rebuild the state of the sequencer, the desk and the paper account from the log. Call it before `turn`."""
         store = self._store
         self._entries, self._intake = Entries(), Intake(())
         self._intake.deployment = self._log.deployment()

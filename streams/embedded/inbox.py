@@ -67,7 +67,7 @@ class Inbox:
             self._changed.notify_all()
 
     def wait_past(self, offset: int, wait_s: float) -> bool:
-        """Wait until a record has been removed, and return whether it has."""
+        """Wait up to `wait_s` for the record at `offset` to be committed and removed, and return whether it was."""
         with self._changed:
             if wait_s and offset >= self._first:
                 self._awaited = max(self._awaited, offset)

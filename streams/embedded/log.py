@@ -162,7 +162,11 @@ class EmbeddedLog(EventLog):
 
 
 class EmbeddedPublisher:
-    """Hands market data and texts to the inbox if there is one, and stores all other events at the next `poll`."""
+    """Publishes events to a book's SQLite log.
+
+    In the process that runs the book, market data and texts go to the in-memory inbox of its journal. All other events
+    are stored at the next `poll`.
+    """
 
     def __init__(self, log: EmbeddedLog, clock: Callable[[], int]) -> None:
         self._log, self._clock = log, clock
@@ -196,7 +200,7 @@ class EmbeddedPublisher:
 
 
 class EmbeddedTail:
-    """Follows topics from their positions."""
+    """Reads new events from topics of a SQLite log, starting after a given position in each."""
 
     def __init__(self, store: Store, after: Mapping[str, int]) -> None:
         self._store, self._cursor = store, Cursor(store, after)
@@ -212,7 +216,10 @@ class EmbeddedTail:
 
 
 class EmbeddedWatcher(Watcher):
-    """Reads its topics from their start, or continues the saved overview of all topics, so it is never partial."""
+    """Builds the `Overview` of a book's current state from its SQLite log.
+
+    It reads its topics from their start, or continues from a saved overview, so no older event is missed.
+    """
 
     def __init__(self, store: Store, newest: Mapping[str, int] | None) -> None:
         super().__init__(newest)
@@ -321,7 +328,7 @@ class EmbeddedFollower(Follower):
 
 
 class SavedFollower(EmbeddedFollower):
-    """The follower in the book's own process. It continues from its saved state, however old the book is."""
+    """Keeps a book's timeline up to date in the book's own process, and caches it on disk for a fast restart."""
 
     _STATE = ("timelines", "overview", "alerts", "dead_letters", "orders", "_pending", "_journaled", "_processed")
 

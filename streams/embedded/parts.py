@@ -38,7 +38,7 @@ class Row(NamedTuple):
 
 
 class PartFile(NamedTuple):
-    """A file of a segment, as the log lists it."""
+    """A SQLite log's record of one archived file: a topic's old events as Parquet, or a manifest of such files."""
 
     name: str
     sha256: str
@@ -74,7 +74,10 @@ class _Columns(msgspec.Struct, gc=False):
 
 
 def parquet_of(rows: Iterable[Row]) -> bytes:
-    """Encode rows. Arrow gets them as lines of JSON, because it imports pandas to convert Python objects."""
+    """Return the bytes of a Parquet file with these stored events.
+
+    Arrow gets them as lines of JSON, because it would import pandas to convert Python objects.
+    """
     import pyarrow as pa  # noqa: PLC0415 - slow to import, and most commands read no old rows
     from pyarrow import json, parquet  # noqa: PLC0415
 
@@ -99,7 +102,7 @@ def parquet_of(rows: Iterable[Row]) -> bytes:
 
 
 def rows_of(data: bytes, topic: str) -> list[Row]:
-    """Decode a file whose digest has been checked."""
+    """Decode the bytes of an archived Parquet file into a topic's stored events. The caller checks the digest."""
     import pyarrow as pa  # noqa: PLC0415 - as above
     from pyarrow import parquet  # noqa: PLC0415
 
@@ -137,7 +140,10 @@ class Lake:
         return False
 
     def write(self, name: str, data: bytes, place: str = "") -> None:
-        """Write a file so that it survives a power cut. Raises StoreError or OSError."""
+        """Write a file durably, to the store at the address `place` or, by default, to the book's own folder.
+
+        Raises StoreError or OSError.
+        """
         store = self.store_at(place) if place else self.local
         store.put(name, data)
         if isinstance(store, FolderStore):

@@ -105,7 +105,11 @@ def books_folder() -> Path:
 
 
 def stream_of(kind: type[Event], key: str = "") -> str | None:
-    """Return the name by which journal entries are looked up: type and key of market data and texts, else the topic."""
+    """Return the name under which journal entries of an event type are indexed in SQLite.
+
+    That is `TYPE/KEY` for market data and texts, and the input topic for other inputs. It is None for events that
+    originate in the journal, such as clock ticks.
+    """
     topic = TOPIC_OF[kind]
     return f"{kind.__name__}/{key}" if topic in PUBLIC else None if topic == JOURNAL else topic
 
@@ -190,7 +194,7 @@ class Store:
 
     @property
     def is_down(self) -> bool:
-        """Whether it is certain that no process owns the file."""
+        """Whether it is certain that no process is running the book. It is False if that cannot be determined."""
         try:
             with (self.folder / "alive").open("rb") as alive:
                 lock_file(alive)
@@ -234,7 +238,7 @@ class Store:
             raise LogError(f"{self._path}: {error}; {advice}") from None
 
     def moved_away(self) -> ReplacedError:
-        """Return the error for a file that is sealed."""
+        """Return the error that tells the user that the book has been moved to Kafka, and how to continue it there."""
         name = self.folder.name
         return ReplacedError(f"{name} has been moved to Kafka; continue it there, with `quorum live BOOK.yaml --move`")
 
@@ -358,14 +362,17 @@ class Store:
         return next(map(Row._make, self._query(f"{_SELECT} WHERE position = ({found})", first, size)), None)
 
     def rows_between(self, first: int, last: int) -> Iterator[tuple[Row, str]]:
-        """Yield the rows to archive, each with the `stream` of its file."""
+        """Yield the rows to archive, from position `first` through `last`, each with its `PartFile.stream`.
+
+        Topics that keep only the newest event per key are left out.
+        """
         sql = "SELECT position, topic, written_at, value, stream FROM events WHERE position BETWEEN ? AND ?"
         for start in range(first, last + 1, PAGE):
             for *row, stream in self._query(f"{sql} AND +slot IS NULL", start, min(start + PAGE - 1, last)):
                 yield Row(*row), "" if stream is None or _is_public(stream) else stream
 
     def add_segment(self, files: Sequence[PartFile]) -> None:
-        """List a segment's files, which must be on the disk. From then on their rows are read from them."""
+        """Register newly archived files, which must already be on disk. From then on, their rows are read from them."""
         ends, last = dict(self._ends()), max(each.last for each in files)
         for topic in {each.topic for each in files} - _KEPT:
             if found := self._nth_newest("topic", topic, OVERLAP_ROWS, last):
@@ -420,7 +427,7 @@ class Store:
         return list(map(PartFile._make, found))
 
     def files(self) -> Iterator[PartFile]:
-        """Yield all files in the order of writing."""
+        """Yield all archived Parquet files and manifests of this log, in the order of writing."""
         done = 0
         while found := self._files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE, done):
             yield from found
@@ -431,7 +438,7 @@ class Store:
         return next(iter(self._files("WHERE topic = ? ORDER BY last DESC LIMIT 1", MANIFESTS)), None)
 
     def content_of(self, file: PartFile) -> bytes:
-        """Return a file's checked bytes, even if it has been uploaded since it was looked up."""
+        """Return an archived file's bytes, checked against its digest, even if it was uploaded since its lookup."""
         try:
             return self.lake.read(file)
         except LogError:
@@ -525,9 +532,10 @@ class Store:
             yield entries
 
     def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[Row]]:
-        """Yield the rows of a topic, or a stream of the journal, in growing blocks: newest first, each in order.
+        """Yield the rows of the topic `name` in growing blocks, newest block first, each block oldest row first.
 
-        A stream of market data or texts may end after its newest `PAGE` rows.
+        With `by_stream`, `name` selects journal entries instead; see `stream_of`. For market data or texts, only the
+        newest `PAGE` rows are then guaranteed.
         """
         sql = (
             f"{_SELECT} WHERE {'stream' if by_stream else 'topic'} = ? AND position < ? ORDER BY position DESC LIMIT ?"

@@ -38,7 +38,7 @@ class Strategy(Part):
         event_log.on_commit = self._take_commit
 
     def turns(self) -> Turns:
-        """Follow the journal. Raises LogError if the file fails."""
+        """Run the strategy on new journal entries until stopped, then save it. Raises LogError if SQLite fails."""
         with closing(self):
             with until_stopped():
                 while True:
@@ -49,7 +49,10 @@ class Strategy(Part):
                 self._strategies.save()
 
     def turn(self, wait_s: float = 0.0) -> None:
-        """Read the entries that the desk could not hand over, after waiting up to `wait_s` for that to happen."""
+        """Wait up to `wait_s` for journal entries that must be read from SQLite, and run the strategy on them.
+
+        Such entries exist after a start, for example. Normally, the desk's thread passes new entries on from memory.
+        """
         self._journal.wake.wait(wait_s)
         self._journal.wake.clear()
         with self._working:

@@ -30,7 +30,7 @@ It is short because the host releases the interpreter lock at each SQL statement
 
 
 class Worker:
-    """Runs the book of a log whose folder this process owns."""
+    """Runs all roles of one book in this process, on its SQLite log. The process must hold the folder's lock."""
 
     def __init__(self, event_log: EmbeddedLog, registry: Registry, health: Health, clock: SteadyClock) -> None:
         self._log, self._registry, self._health, self._clock = event_log, registry, health, clock
@@ -40,9 +40,10 @@ class Worker:
 
     @contextmanager
     def deciding(self, stopping: threading.Event) -> Iterator[None]:
-        """Run the host during the block. It sets `stopping` if the book retires, moves away or loses its file.
+        """Run the sequencer, the desk and the paper executor (the `Host`) in a thread during the block.
 
-        Raises ReplacedError in the last two cases.
+        That thread sets `stopping` if the book retires, moves to Kafka or loses its file. Raises ReplacedError in the
+        last two cases.
         """
         sys.setswitchinterval(SWITCH_S)
         tune_collector(has_batches=False)

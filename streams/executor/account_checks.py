@@ -154,7 +154,11 @@ def _shown(value: object) -> str:
 
 
 def disagreement(file: Book, name: str, registry: Registry) -> str:
-    """Return why the orders of the running book must not go to the file's account, or an empty string."""
+    """Return why an executor for the account `name` must not start with the settings `file`; empty if it may.
+
+    The book must be running with real accounts, agree with the file on this account and its instruments, and not
+    conflict with an earlier book over the account.
+    """
     running = next((book for book in registry.books if book.name == file.name), None)
     if running is None:
         return f"no book {file.name} is running; start it with `quorum live` or `quorum books apply`"

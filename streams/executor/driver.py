@@ -37,7 +37,7 @@ _logger = logging.getLogger(__name__)
 
 
 class Log(Protocol):
-    """A book's records in `orders` and `fills`."""
+    """The executor's view of the event log: a book's order requests on `orders`, and its own records on `fills`."""
 
     def read(self) -> Iterable[Event]:
         """Return all of `orders`, then all of `fills`. Every order that `fills` mentions must be among them."""
@@ -55,7 +55,7 @@ class CachingLog(Protocol):
 
 
 class Standby(Part):
-    """Places stops from another thread while a driver waits for the log, or is being rebuilt from it."""
+    """Keeps placing protective stops from a second thread, while the executor waits for the event log or recovers."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
         self._venue, self._clock = venue, clock
@@ -112,7 +112,10 @@ class Standby(Part):
         supervise(why_failed, health, "standby", lambda: self, stopping)
 
     def work(self) -> bool:
-        """Make the most urgent call to the venue if the driver is away. Return False if none is due."""
+        """Make the most urgent call to the venue, if the executor's main thread is held up by the log or recovering.
+
+        Return False if no call is due.
+        """
         with self.turn:
             if self._state is None or self._clock() < self._starts_at:
                 return False
@@ -159,7 +162,10 @@ class Driver:
         """The last error of a call to the venue, and its time."""
 
     def submit(self, request: m.Request | m.Halt) -> None:
-        """Take a record of `orders` or a halt, for `work` to act on. Repeats and other venues' orders are ignored."""
+        """Queue an order request, a cancel or a halt (a pause or a kill), for `work` to act on.
+
+        Repeats and other venues' orders are ignored.
+        """
         with self.standby.turn:
             step(self.state, request)
 

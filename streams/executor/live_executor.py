@@ -153,7 +153,7 @@ class OwnLog(Log, Protocol):
     """The driver's log, which no other executor of the book and venue can write."""
 
     def new_orders(self) -> Orders:
-        """Follow the orders after those that `read` has returned."""
+        """Return a reader of the order and cancel requests that come after those that `read` has returned."""
 
     def report(self, report: ExecutorReported) -> None:
         """Write the executor's heartbeat. Raises if the write fails or another executor has taken over."""

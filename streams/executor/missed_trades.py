@@ -33,7 +33,7 @@ SHOWN_ORDERS = 5
 
 
 class MissedTrade(msgspec.Struct, frozen=True):
-    """One row of a statement."""
+    """A trade from a broker's statement, to be booked by hand because the venue no longer lists it."""
 
     trade: Annotated[str, msgspec.Meta(min_length=1)]
     order: str
@@ -51,7 +51,7 @@ class MissedTrade(msgspec.Struct, frozen=True):
 
     @property
     def at(self) -> int:
-        """Its time, in ns."""
+        """The time of the trade in ns since 1970, rounded down to a second."""
         return int(self.time.timestamp()) * NS_PER_S
 
 
@@ -90,9 +90,10 @@ def records_of(
     clock: Callable[[], int],
     history: Sequence[Event],
 ) -> list[Event]:
-    """Return the records for `fills` that book those trades which `history` lacks. Nothing is written or sent.
+    """Return the events for topic `fills` that book those trades of a broker's statement that `history` lacks.
 
-    Raises QuorumError if any trade does not fit the log or the account, and VenueError if that cannot be read.
+    Nothing is written or sent. Raises QuorumError if any trade does not fit the log or the account, and VenueError if
+    the account cannot be read.
     """
     markets, listed = venue.markets(), compare(book, account, venue, history, clock)[1]
     state = restore(book, account, venue.instruments, markets, history)

@@ -69,9 +69,10 @@ class History(NamedTuple):
 
 
 def history(kafka: Kafka, book: str, signer: Signer | None = None) -> History:
-    """Read a book's history. To trade on it, pass a `signer`: otherwise it has the forgeries that nobody has reported.
+    """Read a book's order requests and executions from the topics `orders` and `fills`.
 
-    Raises KafkaError if the topics have lost the record of what was sent, or as `Signer.verified` does.
+    To trade on the result, pass a `signer` to verify the records. Without one, forged records are included unless an
+    executor has reported them. Raises KafkaError if the topics have lost records, or as `Signer.verified` does.
     """
     partition = partition_of(book)
     position = newest_position(kafka, partition)  # before the ends
@@ -107,7 +108,11 @@ def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmar
 def history_of(
     requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int, signer: Signer | None = None
 ) -> History:
-    """Build a history from a book's records of both topics."""
+    """Build a `History` from a book's `requests` on topic `orders` and its records on topic `fills`.
+
+    Forged records are dropped, and lost requests are recovered from their backups on `fills`. `orders_end` is the
+    offset after the last record read from `orders`.
+    """
     records = [each for each in fills if isinstance(each, ExecutorRecord)]
     believed, forgeries = signer.verified(records, now) if signer else (records, [])
     fills = without_reported_forgeries(believed)
@@ -201,10 +206,11 @@ class Orders:
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): past.orders_end})
 
     def poll(self, wait_s: float) -> list[Request]:
-        """Return the new requests as soon as there is one. Raises KafkaError if the cluster fails.
+        """Return new order and cancel requests as soon as there is one, or none after `wait_s`.
 
-        It also does if an orphaned order turns up: without a new look at the history, it would be placed again. A
-        lost request that is repeated behind a later one needs its place in the history too, or it could miss a split.
+        Raises KafkaError if the cluster fails. It also does so, to make the executor read its history again, in two
+        cases. One is that a lost request reappears for an order that was already placed, which would be placed twice.
+        The other is that a request arrives after a later one, and so could miss a stock split.
         """
         requests = list(_requests(self._reader.poll(wait_s), self._book))
         if any(each.id in self._orphaned for each in requests):
@@ -238,7 +244,7 @@ class FencedLog:
         return found.events
 
     def new_orders(self) -> Orders:
-        """Follow the orders after those that `read` has returned."""
+        """Return a reader of the order and cancel requests that come after those that `read` has returned."""
         return Orders(self._kafka, self._book, self._past, self._copier)
 
     def append(self, events: Sequence[Event]) -> None:

@@ -13,7 +13,11 @@ from quorum.streams.journal.registry import Registry, loaded_registry
 
 
 def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Book], *, is_kafka_chosen: bool) -> None:
-    """Raise BookError unless these books may run on the log. `is_kafka_chosen`: the user has named a cluster."""
+    """Raise BookError if a book's name is duplicated or retired, or if it conflicts with another over an account.
+
+    A book that is new on Kafka is also checked against SQLite logs of the same name. `is_kafka_chosen` says that the
+    user has named a cluster explicitly.
+    """
     names, running = [book.name for book in books], {book.name for book in registry.books}
     if twice := sorted({name for name in names if names.count(name) > 1}):
         raise BookError(f"two files have a book named {twice[0]!r}; book names must be unique")

@@ -74,9 +74,10 @@ class EmbeddedProcess(Process):
         self.parts["sentinel"] = lambda: Sentinel(self.event_log.where, lambda: self._store.failure, dispatch, "disk")
 
     def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
-        """Add the executor of a real account, with the checks that it has on Kafka. Raises VenueError.
+        """Add the executor of the real account `name`, after checking that its API key and settings are safe.
 
-        If the venue is down, the executor makes them as soon as it is back.
+        Raises VenueError if they are not. If the venue is down, the executor checks as soon as it is back.
+        `cannot_withdraw` is the operator's assurance that the key cannot withdraw funds.
         """
         self.hide(keys.secrets)
         venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, self._clock)))

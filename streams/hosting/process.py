@@ -58,12 +58,15 @@ class Process:
 
     @contextmanager
     def serving(self) -> Iterator[threading.Event]:
-        """Serve health and metrics, and yield the event that a signal sets."""
+        """Serve the health and metrics pages during the block. Yield an event that is set on a shutdown signal."""
         with shutdown.stop_on_signal() as stopping, serve(self.health, *self._address):
             yield stopping
 
     def dispatch_of(self, path: Path) -> Dispatch:
-        """Return how alerts are delivered. Raises QuorumError if the file is invalid or a secret is missing."""
+        """Load the alert routes file at `path`, and return its rules with the opened channels and the heartbeat URL.
+
+        Raises QuorumError if the file is invalid or a secret is missing.
+        """
         from quorum.connectors.alerts.channels import open_channels
         from quorum.connectors.alerts.routes import load_routes
         from quorum.connectors.alerts.transports import url_in

@@ -19,7 +19,7 @@ from quorum.streams.ops.overview import NEWEST
 
 
 def lost_books(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> list[str]:
-    """Return the names of those books that only seem new, because `books` has lost their records."""
+    """Return the names of those books that have run before, but whose settings the topic `books` has lost."""
     unknown = {book.name for book in books} - {book.name for book in registry.books}
     # A move copies the settings last.
     unknown -= {each.book for each in EmbeddedLog.moving() if each.store.fact("moved_to") == event_log.deployment()}
@@ -30,13 +30,19 @@ def lost_books(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
 
 
 def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) -> list[Start]:
-    """Do what `start_of` does for each file, but take settings that `books` has lost from the journal."""
+    """Return the settings with which each book file starts or continues; see `start_of`.
+
+    If the topic `books` has lost a book's settings, they are recovered from its journal.
+    """
     lost = lost_books(event_log, registry, files)
     return [_recovered(event_log, file) if file.name in lost else start_of(registry, file) for file in files]
 
 
 def refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], lake: str) -> None:
-    """Raise BookError if only the lake knows a book. It would start anew, and its records would block the restore."""
+    """Raise BookError if a book is unknown to Kafka, but the lake has a journal for it.
+
+    Such a book would start from scratch, and its new records would prevent a restore from the lake.
+    """
     for name in registry.unknown(files):
         is_new = name not in newest_position(kafka, partition_of(name)).seqs
         with suppress(StoreError):  # trading does not wait for a lake; the archiver reports it

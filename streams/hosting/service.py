@@ -72,7 +72,11 @@ class Service(Process):
         return move
 
     def starts(self, files: Sequence[Book], move: Move | None, lake: str) -> list[Start]:
-        """Connect, and return the settings to run with. Raises BookError if a book cannot start or move with them."""
+        """Connect to Kafka, and return the settings with which each book file starts or continues.
+
+        `move` is given if a book is moving from its SQLite log. `lake`, unless empty, is checked for books that need a
+        restore first. Raises BookError if a book cannot start or move.
+        """
         self.connect()
         registry = self.registry
         if lake:
@@ -91,9 +95,10 @@ class Service(Process):
         processes: int | None = 1,
         books: Sequence[Book] = (),
     ) -> None:
-        """Create missing topics, call `prepare`, and run the roles and parts once the cluster grants their rights.
+        """Create missing topics, call `prepare`, wait for the Kafka permissions, and run the roles until stopped.
 
-        If `processes` is None, their number follows the cores, the running books, and the `books` about to start.
+        `start` is where inputs are read from if no offset is saved. If `processes` is None, their number depends on the
+        cores, the running books, and the `books` about to start.
         """
         from loky import cpu_count
 
@@ -194,7 +199,10 @@ class Service(Process):
 
 
 def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
-    """Return the process of a feed. Raises QuorumError unless the file defines it."""
+    """Build the `Service` that runs only the feed `name` from the feeds file at `path`.
+
+    `host` and `port` are for its health pages. Raises QuorumError unless the file defines that feed.
+    """
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
     from quorum.streams.processing.feed_host import FeedHost
     from quorum.streams.processing.feed_kinds import open_feed

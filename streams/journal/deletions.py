@@ -25,7 +25,10 @@ _REMEDIES = {
 
 
 def may_affect(book: Book | None, topic: str, partition: int) -> bool:
-    """Return whether an input partition may have records for a book. None is a book whose settings are unknown."""
+    """Return whether a partition of an input topic may have records for a book.
+
+    `book` is None if its settings are unknown; the result is then True.
+    """
     if book is None:
         return True
     is_own_partition = partition == partition_of(book.name)  # Quorum's executors write to no other
@@ -37,13 +40,19 @@ def may_affect(book: Book | None, topic: str, partition: int) -> bool:
 
 
 def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
-    """Return the alert for a book. A halt causes one too, but that is dated before the outage."""
+    """Build the alert that records of an input topic were deleted before the book's sequencer had read them.
+
+    It is dated `now`, in ns. A `deletion_halt` causes an alert too, but that one is dated before the outage.
+    """
     severity, text = "critical" if topic in _REMEDIES else "warning", f"{_problem(topic)}. {_advice(topic)}"
     return derived_event(AlertRaised, book, f"deleted-{topic}", now, book=book, at=now, severity=severity, text=text)
 
 
 def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
-    """Return the event that halts a book after its entry `seq`. `at` is that entry's time in ns."""
+    """Build the event that halts a book because records of an input topic were deleted before they were read.
+
+    `seq` is the book's last journal entry, and `at` is that entry's time in ns.
+    """
     fields = {"about": "trades", "text": _problem(topic), "advice": _advice(topic)}
     return derived_event(DifferenceFound, book, f"deleted-{topic}", seq, book=book, at=at, **fields)
 

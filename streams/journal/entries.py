@@ -61,14 +61,19 @@ class Entries:
         self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, entries)
 
     def end_moment(self, book: str, entries: list[Event]) -> None:
-        """Append a clock entry at the last entry's time, so that the desk decides although older inputs may follow."""
+        """Append to `entries` a clock tick with the time of the book's last entry, so that the desk decides now.
+
+        The book's time does not advance, because inputs from before the present may still follow.
+        """
         tick = self.clock(book, 0)
         entries.append(self.entry(msgspec.structs.replace(tick, id=f"{tick.id}/{self.seqs[book] + 1}"), book))
 
     def append(self, event: Event, book: str, now: int, entries: list[Event]) -> None:
-        """Append an event's entry. Precede it with a `BacklogFound` if the book is behind, or if it is an old price.
+        """Append an event to `entries` as the book's next journal entry.
 
-        A command takes effect before the next input, even if both have waited through an outage.
+        A `BacklogFound` goes first if the book's time lags far behind `now`, in ns, or if the event is an old price.
+        After a command, a clock tick is inserted, so that it takes effect before the next input even if both have
+        waited through an outage.
         """
         if self._commanded.pop(book, -1) == self.seqs.get(book) and type(event) is not ClockTicked:
             self.end_moment(book, entries)

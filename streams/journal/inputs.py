@@ -124,7 +124,10 @@ class Inputs:
 
     @property
     def checkpoint(self) -> Position:
-        """The `position` without the transaction markers after the last fills, which a restored topic lacks."""
+        """The offsets to save: like `position`, but in topics of fills just after the last record.
+
+        The transaction markers that follow that record are left out, because a topic restored from the lake lacks them.
+        """
         sources = self._sources.values()
         return tuple([min(x.taken, x.after_record) if x.topic in FILL_TOPICS else x.taken for x in sources])
 
@@ -139,7 +142,7 @@ class Inputs:
         return tuple([bounds[place][1] for place in self.places])
 
     def extend_backlog(self, ends: Position) -> None:
-        """Extend the backlog to these ends of the inputs."""
+        """Treat all records before the offsets `ends` as a backlog, which is merged across partitions by time."""
         for source, end in zip(self._sources.values(), ends, strict=True):
             source.end = max(source.end, end)
         self._update_incomplete()

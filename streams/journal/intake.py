@@ -96,7 +96,7 @@ _read_head = msgspec.json.Decoder(Head).decode
 
 
 def head_of(value: bytes | None) -> Head:
-    """Return the head of a record."""
+    """Decode only the identifying fields of a record's value. All are empty if it cannot be decoded."""
     try:
         return _read_head(value or b"")
     except UNREADABLE:
@@ -162,7 +162,10 @@ class Intake:
                 self._by_text.setdefault(key, list(self._all_texts)).append(book.name)
 
     def remember(self, identities: Iterable[str]) -> None:
-        """Mark the journal's newest events as accepted, by their identities."""
+        """Register the events that are already in the journal, so that repeats of them are refused as duplicates.
+
+        `identities` are keys from `identity_of`. They replace those of an earlier call.
+        """
         self._recalled, self._since_recalled = set(identities), 0
 
     def _note(self, name: str, content: int) -> None:
@@ -199,10 +202,10 @@ class Intake:
         return name if self.knows(name) and (topic != PAPER_FILLS or name in self._on_paper) else ""
 
     def accept(self, record: Record, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
-        """Return the event and the names of the books that it concerns, possibly none; or the refusal.
+        """Validate an input record. Return its event with the names of the books that get it, or else a dead letter.
 
-        While the clock is in doubt, the true time may be as late as `latest`. Senders on this machine may use that
-        time, so their events are accepted and dated `now`.
+        There may be no such book. Times are in ns. If this machine's clock may be wrong, `latest` is the latest time
+        that could be true. Events dated up to then are accepted, and their time is set back to `now`.
         """
         try:
             event = self._decode(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow

@@ -23,7 +23,10 @@ def uses_executor(book: Book) -> bool:
 
 
 def is_from_executor(event: Event, book: Book | None) -> bool:
-    """Return whether an event is part of what Quorum's venue executor remembers of a book."""
+    """Return whether an event is a record on `fills` for an account that Quorum's own executor trades.
+
+    It is False for paper trading, for accounts with a user's executor, and if `book` is None.
+    """
     if TOPIC_OF[type(event)] != FILLS or book is None or not uses_executor(book):
         return False
     account = book.accounts.get(event.key.partition("@")[2])
@@ -31,12 +34,19 @@ def is_from_executor(event: Event, book: Book | None) -> bool:
 
 
 def advanced(landmarks: Landmarks, newest: str) -> Landmarks:
-    """Return the landmarks with the last one replaced by `newest`, the id of the book's latest record on `fills`."""
+    """Return a book's landmarks with the last one replaced by `newest`, the id of its latest record on `fills`.
+
+    Landmarks are the ids of records that `fills` must still have; a missing one shows that records were lost. The
+    book's first record stays a landmark for good.
+    """
     return (*landmarks[:-1], newest) if landmarks else (newest, newest)
 
 
 def pinned(landmarks: Landmarks) -> Landmarks:
-    """Return the landmarks with the newest record made permanent, so that `advanced` does not replace it."""
+    """Return a book's landmarks with the newest one made permanent, so that `advanced` does not replace it.
+
+    Landmarks are the ids of records that `fills` must still have; a missing one shows that records were lost.
+    """
     return (*dict.fromkeys(landmarks), *landmarks[-1:])
 
 

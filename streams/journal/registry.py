@@ -76,7 +76,7 @@ class Registry(Part):
             self._apply(event)
 
     def turns(self) -> Turns:
-        """Follow the topic."""
+        """Keep the running books' settings up to date from the topic `books`, until stopped."""
         while True:
             yield 0
             self.refresh(POLL_S)
@@ -128,7 +128,7 @@ def loaded_registry(event_log: EventLog) -> Registry:
 
 
 class FollowingPart(Part):
-    """Runs a part for the books that `needs` it, and rebuilds it when one of them changes."""
+    """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change."""
 
     def __init__(
         self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], Part]

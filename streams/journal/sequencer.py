@@ -82,9 +82,10 @@ class Pace:
         self._lock = threading.Lock()
 
     def reserve(self, began_s: float, took_s: float, books: int) -> float:
-        """Reserve time for a transaction with inputs of `books` books, and return when that time is over.
+        """Account for a Kafka transaction, and return the time before which its sequencer should not start the next.
 
-        If it is as slow as most recent ones, it reserves nearly twice what they took, so a busy machine gets fewer and
+        The transaction began at `began_s`, took `took_s`, and had inputs for `books` books. Times are in seconds. If it
+        was as slow as most recent ones, it reserves nearly twice what they took, so a busy machine gets fewer and
         larger ones. A single slow one, as when the broker pauses, reserves no more than usual.
         """
         with self._lock:
@@ -173,7 +174,10 @@ class Sequencer(Part):
         self.refused = 0
 
     def turns(self) -> Turns:
-        """Sequence. Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over."""
+        """Merge the input topics into this partition's journal, until stopped.
+
+        Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over.
+        """
         self._journal.read_position()
         self._intake.deployment = deployment(self._kafka)
         known = {*(book.name for book in self._registry.books), *self._registry.retired, *self._registry.unreadable}

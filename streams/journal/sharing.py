@@ -101,7 +101,7 @@ class _Reader:
 
 
 class Readers:
-    """The readers of one worker."""
+    """The open readers of the input topics, which one worker's sequencers share so that inputs are read only once."""
 
     def __init__(self) -> None:
         """Start without any."""
@@ -137,7 +137,10 @@ class Subscription:
         """Whether more records are known to be waiting."""
 
     def begin(self, start: Literal["earliest", "latest"]) -> None:
-        """Start a reader at `offsets`, or else at `start`. Raises KafkaError if the cluster does not answer."""
+        """Open a new reader of the input topics, at `offsets`; a partition without an offset begins at `start`.
+
+        Raises KafkaError if the cluster does not answer.
+        """
         reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start, self._clock))
         self.close()
         reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
@@ -173,9 +176,10 @@ class Subscription:
         return not reader.taken
 
     def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[Record]:
-        """Return the next records in order. Gather them for `gather_s`; if none came, wait up to `wait_s` for one.
+        """Return the next input records in order. Gather them for `gather_s`; if none came, wait up to `wait_s`.
 
-        Prices are chosen by these `instruments` alone. With None, `is_relevant` sees every record.
+        Market data is filtered by `instruments`, and other records by the subscription's `is_relevant` function. If
+        `instruments` is None, that function filters all records.
         """
         if gather_s:
             time.sleep(gather_s)
@@ -184,7 +188,7 @@ class Subscription:
         return self._take(instruments)
 
     def extend_backlog(self) -> None:
-        """Extend the backlog to the current ends of the inputs. Raises KafkaError."""
+        """Treat all records now on the input topics as a backlog, which is merged by time. Raises KafkaError."""
         reader = self._reader
         ends = reader.inputs.current_ends()
         with self._readers.lock:

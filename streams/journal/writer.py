@@ -48,7 +48,7 @@ log = getLogger("quorum.sequencer")
 
 
 def transactional_id(partition: int, number: int) -> str:
-    """Return the id of one of a partition's producers."""
+    """Return the Kafka transactional id of the `number`-th producer that writes a journal partition."""
     return f"sequencer-{partition}-{number}"
 
 
@@ -87,7 +87,10 @@ class Journal(Entries):
         return open_transactions(self._kafka, name, compression_type="lz4")
 
     def read_position(self) -> None:
-        """Read how far the journal has come. Other writers may still be active."""
+        """Load each book's last entry number and the input offsets from the partition's newest journal record.
+
+        This does not fence off other writers, so they may still be active.
+        """
         self._resume(newest_position(self._kafka, self._partition))
 
     def _resume(self, newest: Position) -> None:
@@ -95,11 +98,11 @@ class Journal(Entries):
         self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
 
     def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
-        """Go back to the start of each partition of `fills` that has lost records and grown past our offset again.
+        """Reset the read offset to 0 in each partition of `fills` that has lost records and grown past it again.
 
-        It shows by a record before that offset that is newer than its book's journal. A misdated record may look so
-        too, unless it still lies after `now`, or is among the identities that `open` has `recalled`. Even then nothing
-        is booked twice, because desks recognize repeated fills. Raises KafkaError or KafkaException if reading fails.
+        The sign of that is a record before the offset that is newer than its book's last journal entry. Records dated
+        after `now`, or among the `recalled` identities that `open` returned, do not count. A false alarm books nothing
+        twice, because desks recognize repeated fills. Raises KafkaError or KafkaException if reading fails.
         """
         offsets = self.offsets.get(FILLS, {})
         last = {book: self.last[book] for book in books if book in self.last}
@@ -128,10 +131,11 @@ class Journal(Entries):
                     offsets[str(n)] = 0
 
     def rewind_replaced_commands(self, books: Collection[str], recalled: Iterable[str], now: int) -> bool:
-        """Go back to the new commands if `control` has lost records, but never to the old ones of a restored topic.
+        """Move the read offset of `control` back to unread commands if the topic has lost records; return if it moved.
 
-        If it has grown past our offset again, a new command looks like a misdated one that was refused. Only a pause or
-        a kill is then reason to go back. Return whether it went back. Raises KafkaError or KafkaException.
+        The old commands of a restored topic are never read again. If the topic has grown past the offset again, a new
+        command looks like a misdated one that was refused, so only a pause or a kill moves the offset then. `recalled`
+        are the identities that `open` returned. Raises KafkaError or KafkaException.
         """
         at = self.offsets.get(CONTROL, {}).get("0")
         if not (at and self.last):
@@ -153,7 +157,10 @@ class Journal(Entries):
         return start != at
 
     def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
-        """Note a book's newest record in this partition of `fills`. That of a book that has moved has no `offset`."""
+        """Remember the id of a book's newest record on `fills`, so that a later loss of records can be detected.
+
+        `offset` is None if the record came with a book that has moved here from a SQLite log.
+        """
         self._note_fills_read(offset)
         self._landmarks[book] = advanced(self._landmarks.get(book, ()), event_id)
 
@@ -166,7 +173,10 @@ class Journal(Entries):
             self._fills_read = offset
 
     def check_fills(self) -> list[str]:
-        """Return the books with landmarks if `fills` has shrunk since the last call. Call it before each `write`."""
+        """Return the books that may have lost executor records, because `fills` has shrunk since the last call.
+
+        Call it before each `write`.
+        """
         self._note_fills_read(self.offsets.get(FILLS, {}).get(str(self._partition)))
         losses, self._losses = self._losses, []
         return losses
@@ -193,9 +203,10 @@ class Journal(Entries):
         return identities + moved
 
     def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
-        """Write refusals and alerts, and then entries and positions in one transaction.
+        """Publish `events` (dead letters and alerts), then write `entries` and the input offsets in one transaction.
 
-        A crash in between repeats the former. The transaction includes no topic that another role could block it on.
+        After a crash between the two steps, `events` are published again. They are outside the transaction so that no
+        other role, by writing to their topics, can block it.
         """
         if events:
             self._publisher.publish(events)

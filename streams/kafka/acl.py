@@ -52,7 +52,7 @@ Users = Mapping[Role, Sequence[str]]
 
 
 class Differences(msgspec.Struct, frozen=True):
-    """Differences between a cluster's rules and those that the roles need."""
+    """Differences between a Kafka cluster's access rules (ACLs) and those that Quorum's roles need."""
 
     missing: list[AclBinding]
     extra: list[AclBinding]
@@ -64,7 +64,7 @@ class Differences(msgspec.Struct, frozen=True):
 
 
 def rules(kafka: Kafka, users: Users) -> list[AclBinding]:
-    """Return the rules that give each user what its roles need."""
+    """Return the Kafka ACLs that give each user the permissions that its roles need."""
     return sorted(
         {rule_of(kafka, right, user) for role, names in users.items() for user in names for right in rights_of(role)}
     )
@@ -78,7 +78,7 @@ def rule_of(kafka: Kafka, right: Right, user: str) -> AclBinding:
 
 
 def compare(kafka: Kafka, users: Users) -> Differences:
-    """Compare the cluster's rules with the required ones. Raises KafkaError if the cluster does not reveal them."""
+    """Compare the cluster's ACLs with those that `users` need. Raises KafkaError if they cannot be read."""
     current, required = _current_rules(kafka), rules(kafka, users)
     namespace = _Namespace(kafka)
     principals = {EVERYONE, *(rule.principal for rule in required)}
@@ -113,7 +113,7 @@ def describe_rule(rule: AclBinding) -> str:
 
 
 def right_of(rule: AclBinding) -> Right:
-    """Return the right that a rule is about, with its name on the cluster."""
+    """Return the resource and operation of an ACL as a `Right`. The resource's name keeps its namespace."""
     return Right(cast("ResourceType", rule.restype), rule.name, cast("AclOperation", rule.operation))
 
 

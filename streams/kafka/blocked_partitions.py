@@ -70,7 +70,10 @@ def about_blocked(blocked: Sequence[Blocked]) -> str:
 
 
 def why_commands_wait(kafka: Kafka) -> str:
-    """Return that sentence if a transaction of any age holds commands back, or else nothing. Raises KafkaError."""
+    """Return a message with the remedy if an open Kafka transaction blocks the topic `control`; empty if none does.
+
+    A transaction of any age counts. Raises KafkaError.
+    """
     _, written = bounds_of(kafka, [COMMANDS], level=IsolationLevel.READ_UNCOMMITTED)[COMMANDS]
     _, stable = bounds_of(kafka, [COMMANDS])[COMMANDS]
     return about_blocked([Blocked(kafka.namespace, *COMMANDS, stable)]) if stable < written else ""

@@ -164,7 +164,7 @@ class Cluster:
             ) from None
 
     def missing(self, existing: Container[str]) -> list[Topic]:
-        """Return the topics of the table that are not in `existing`, except those that this user may not see."""
+        """Return Quorum's topics whose cluster names are not in `existing`, except those that this user may not see."""
         absent = {name: topic for topic in TOPICS if (name := self._kafka.name(topic.name)) not in existing}
         refused = self.refused(absent) if absent else {}
         return [topic for name, topic in absent.items() if refused.get(name) != HIDDEN]
@@ -191,10 +191,10 @@ class Cluster:
 
 
 class TopicWatch:
-    """Notices added partitions, and by their ids that topics were deleted and created again.
+    """Detects that topics have gained partitions, or have been deleted and created again, which changes their ids.
 
-    A consumer may not: if the old topic ever changed its leader, it gets neither records nor an error from the new one.
-    The watch connects after `WATCH_EVERY_S`, so a short read costs nothing.
+    A consumer may not notice the latter: if the old topic ever changed its leader, it gets neither records nor an error
+    from the new one. The watch connects after `WATCH_EVERY_S`, so a short read costs nothing.
     """
 
     def __init__(self, kafka: Kafka) -> None:

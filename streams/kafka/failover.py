@@ -61,11 +61,11 @@ def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
 
 
 def persist(request: Callable[[float], T], refresh: Callable[[float], int], timeout_s: float, *also: str) -> T:
-    """Return the answer to a request that is safe to repeat. Raises its last KafkaException.
+    """Call `request`, retrying while another broker takes over, and return its result. It must be safe to repeat.
 
     `refresh` makes the client look for the leaders again, and returns the number of brokers. Both functions take a
     timeout in seconds. If there are several brokers, `timeout_s` grows to `FAILOVER_S`, and a topic counts as unknown
-    only after `STALE_S`. `also` names further errors that pass.
+    only after `STALE_S`. `also` names further Kafka errors to retry. Raises the last KafkaException.
     """
     began, brokers, wait_s = time.monotonic(), 0, min(ATTEMPT_S, timeout_s)
     while True:

@@ -49,7 +49,7 @@ class Membership(Part):
         self._threads = Threads()
 
     def turns(self) -> Turns:
-        """Run the parts of the assigned partitions, and end them all before leaving the group."""
+        """Join the consumer group, and run one worker part per assigned partition. End them all before leaving."""
         consumer = Reader(self._kafka, group=self._group, member=self._worker, reset="latest").client
         topics = [self._kafka.name(self._topic)]
         consumer.subscribe(topics, on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke)

@@ -51,7 +51,7 @@ TRANSACTIONS: dict[Role, tuple[str, ...]] = {
 
 
 class Right(NamedTuple):
-    """One operation on one resource."""
+    """A Kafka permission: one operation on one resource, such as reading a topic."""
 
     kind: ResourceType
     name: str
@@ -69,7 +69,7 @@ class Right(NamedTuple):
 
     @property
     def is_prefix(self) -> bool:
-        """Whether the name is a prefix."""
+        """Whether the permission covers all resources whose names start with `name`, which then ends in a hyphen."""
         return self.name.endswith("-")
 
     def __str__(self) -> str:

@@ -56,7 +56,10 @@ def _partition_for(event: Event, topic: str) -> int:
 
 
 class Publisher:
-    """An idempotent producer. During its lifetime, its events arrive in order, and once unless they are `SHARED`."""
+    """Publishes events to their Kafka topics, in order and without duplicates during its lifetime.
+
+    Alerts and dead letters (the `SHARED` topics) may be duplicated, because they are written without idempotence.
+    """
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
@@ -70,10 +73,11 @@ class Publisher:
         self.sent = 0
 
     def send(self, event: Event, *headers: Header, is_watched: bool = True) -> None:
-        """Send an event. Events of a book go to that book's partition.
+        """Queue an event for its topic. Events of a book go to that book's partition.
 
-        Raises KafkaError if an earlier event was not accepted, unless that one was not watched. The client gives up the
-        interpreter lock for each watched event's report, and a busy worker has to wait to get it back.
+        Raises KafkaError if the broker did not accept an earlier event. With `is_watched=False`, this event gets no
+        delivery report, so its failure raises nothing. That is faster: the client gives up the interpreter lock for
+        each report, and a busy worker has to wait to get it back.
         """
         self._check()
         topic = topic_for(event)

@@ -106,7 +106,10 @@ class Reader:
         self.client.subscribe([*map(self._kafka.name, topics)], **callbacks)
 
     def poll(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
-        """Return the next records as soon as there is one, or none after `wait_s` or a filler. Raises as `gather`."""
+        """Return the next records as soon as there is one, or none after `wait_s`. Raises as `gather` does.
+
+        It may also return none sooner, if it read only placeholders that a restore from the lake wrote to fill offsets.
+        """
         self._check_topics()
         first = self.client.poll(wait_s)
         return (
@@ -140,10 +143,10 @@ class Reader:
                 self.assign({(topic, n): 0 for n in numbers if (topic, n) not in self.offsets})
 
     def read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:
-        """Assign partitions, and yield this reader's records until each of them has been read to its end.
+        """Read partitions from the offsets `starts`, and yield batches of records until each has reached its end.
 
-        The reader must find ends. A partition that stays silent although the broker answers is logged and left behind,
-        so that it hides no other. Raises KafkaError if the cluster fails.
+        The reader must have been created with `finds_ends=True`. A partition that stays silent although the broker
+        answers is logged and given up, so that it does not hold up the others. Raises KafkaError if the cluster fails.
         """
         self.assign(starts)
         unfinished, until = dict(starts), time.monotonic() + SILENCE_S
@@ -179,7 +182,7 @@ class Reader:
         return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
 
     def committed(self, places: Iterable[Place]) -> dict[Place, TopicPartition]:
-        """Return the group's offsets, with their notes. Raises KafkaException."""
+        """Return the consumer group's committed offsets in these partitions, with metadata. Raises KafkaException."""
         queries = self._partitions(dict.fromkeys(places, OFFSET_INVALID))
         found = self._ask(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
         return {(each.topic.removeprefix(self._kafka.namespace), each.partition): each for each in found}
@@ -270,7 +273,7 @@ def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
 
 
 def newest_position(kafka: Kafka, partition: int) -> Position:
-    """Return how far a journal partition has come, according to its sequencer's newest record."""
+    """Return each book's last entry number and the input offsets, from a journal partition's newest record."""
     return newest_record(kafka, partition)[1]
 
 

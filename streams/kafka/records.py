@@ -64,7 +64,10 @@ def is_moved(message: Message) -> bool:
 
 
 def read_own(message: Message, kind: type[E]) -> E | None:
-    """Return an event that a worker has written, of any size; None if the record is anything but one of this type."""
+    """Decode a record that one of Quorum's workers wrote, without a limit on its size.
+
+    Return None unless it is a valid event of the type `kind`.
+    """
     value = message.value()
     if value is None:
         return None  # deletes a key of a compacted topic
@@ -86,7 +89,7 @@ def _decoded(value: bytes) -> Event:
 
 
 class JournalRecord(NamedTuple):
-    """A record of the journal, from either client."""
+    """A Kafka record of the journal, whether confluent-kafka or Faust has read it. It may contain many entries."""
 
     partition: int
     offset: int
@@ -101,7 +104,10 @@ class JournalRecord(NamedTuple):
 
     @property
     def is_moved(self) -> bool:
-        """Whether it was copied from an embedded log. Its position then says nothing about the partition."""
+        """Whether the record was copied from a SQLite log when its book moved to Kafka.
+
+        Its `position` header then says nothing about the partition.
+        """
         return MOVED in dict(self.headers)
 
     def entries(self) -> list[Event] | None:
@@ -110,7 +116,10 @@ class JournalRecord(NamedTuple):
         return None if frame is None else frame[1]
 
     def heads(self) -> tuple[Position, list[EntryHead]] | None:
-        """Return the position and the entries' heads, whichever version wrote them; None if no sequencer did."""
+        """Return the record's `Position`, and the type, id, book, number and time of each entry.
+
+        This works whichever version of Quorum wrote the entries. Return None if no sequencer wrote the record.
+        """
         return read_frame(self.partition, self.value, self.headers, read_head)
 
 
@@ -130,13 +139,16 @@ def events_of(message: Message, topic: str) -> list[Event]:
 
 
 def heads_of(message: Message) -> list[EntryHead]:
-    """Return the heads of a journal record's entries; none if it is not a sequencer's."""
+    """Return the type, id, book, number and time of each entry in a journal record; none if no sequencer wrote it."""
     frame = JournalRecord.of(message).heads()
     return [] if frame is None else frame[1]
 
 
 def position_of(message: Message) -> Position | None:
-    """Return the position that a journal record contains; None if it is not a sequencer's."""
+    """Return the books' last entry numbers and the input offsets from a journal record's header.
+
+    Return None if no sequencer wrote the record, or if it was copied from a SQLite log.
+    """
     record = JournalRecord.of(message)
     if record.is_moved:
         return None

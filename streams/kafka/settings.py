@@ -108,7 +108,10 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         return _pairs("OAUTH_EXTENSIONS", self.oauth_extensions, _EXTENSION, "logicalCluster=lkc-1,identityPoolId=p-1")
 
     def tokens(self) -> Tokens | None:
-        """Return the tokens to log in with, if the mechanism has any. Raises KafkaError if it lacks a setting."""
+        """Return the source of login tokens for SASL OAUTHBEARER or AWS_MSK_IAM; None for other mechanisms.
+
+        Raises KafkaError if a setting that it needs is missing or unsafe.
+        """
         if self.sasl_mechanism not in ("OAUTHBEARER", "AWS_MSK_IAM"):
             return None
         if not self.security.startswith("sasl"):

@@ -83,7 +83,7 @@ class Tokens:
 
 @cache
 def shared_tokens(fetch: Callable[..., Token], *arguments: str) -> Tokens:
-    """Return this process's tokens from one source."""
+    """Return the process-wide cache of the login tokens that `fetch(*arguments)` returns."""
     return Tokens(partial(fetch, *arguments))
 
 

@@ -101,7 +101,10 @@ def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[Rule]:
 
 
 def planned(kafka: Kafka, topic: Topic, replicas: int) -> PlannedTopic:
-    """Return how to create a topic. It states even Kafka's defaults, because the brokers may have others."""
+    """Return the name, partitions, replicas and settings with which to create a topic.
+
+    Even settings that equal Kafka's defaults are included, because the brokers may have other defaults.
+    """
     config = {rule.setting: str(rule.wanted) for rule in _rules(kafka, topic, replicas)}
     # A broker accepts compressed batches that no client of ours can unpack, and that would block their partition
     # for good. It repacks those of another codec than this, and then applies its limit on size.

@@ -38,7 +38,7 @@ Place = tuple[str, int]
 
 
 class Position(msgspec.Struct, frozen=True):
-    """How far a journal partition has come."""
+    """A sequencer's checkpoint, stored with each journal record: each book's last entry number, and input offsets."""
 
     seqs: dict[Name, Count] = {}
     """Last position in each book's journal."""
@@ -55,7 +55,10 @@ class Position(msgspec.Struct, frozen=True):
 
 
 def places_of(topics: Iterable[str]) -> list[Place]:
-    """Return the partitions that topics are created with. To read a `FOLLOWED` one, use `current_places`."""
+    """Return a (topic, partition) pair for each partition that these topics are created with.
+
+    Topics in `FOLLOWED`, such as the inputs, may have gained partitions since. Use `current_places` to read those.
+    """
     return [(topic, n) for topic in topics for n in range(PARTITIONS_OF[topic])]
 
 
@@ -89,7 +92,10 @@ def read_frame(
 
 
 def is_filler(key: bytes | None, value: bytes | None) -> bool:
-    """Return whether a record only takes up an offset. Readers skip it like a transaction marker."""
+    """Return whether a record is a placeholder, written by a restore so that other records keep their offsets.
+
+    Readers skip it like a transaction marker.
+    """
     return value is None and key == FILLER
 
 

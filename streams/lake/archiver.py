@@ -74,7 +74,9 @@ class Archiver(Part):
         self._reported_at = self._committed_at = 0.0
 
     def turns(self) -> Turns:
-        """Archive. The next archiver reads records again that are not in a segment when this one stops.
+        """Copy the records of the assigned partitions to the lake, until stopped.
+
+        Records that are only buffered at that point are read again by the next archiver.
 
         Raises KafkaException if the cluster fails. An error in one partition or in the store stops no other partition:
         it is reported, and retried after a pause.
@@ -275,9 +277,10 @@ def _by_place(messages: Sequence[Message]) -> Iterator[tuple[Place, Sequence[Mes
 
 
 def fields_of(messages: Sequence[Message], expected: int) -> Fields:
-    """Return the fields of the messages whose offsets rise from `expected`. No Python code runs for each.
+    """Convert Kafka messages to columns, keeping only those whose offsets rise from the offset `expected` on.
 
-    The others were in transit before the partition's position was reset. A restore's fillers are left out too.
+    The others were in transit before the partition's position was reset. The placeholders that a restore wrote are left
+    out too. For speed, no Python code runs per message.
     """
     offsets = cast("list[int]", [*map(Message.offset, messages)])
     if not all(map(lt, [expected - 1, *offsets], offsets)):

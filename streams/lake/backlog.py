@@ -27,7 +27,11 @@ class Backlog(NamedTuple):
 
 
 def backlogs(kafka: Kafka, store: Store, chains: Sequence[Partition]) -> list[Backlog]:
-    """Return the backlogs in all partitions of the topics of `chains`. Raises KafkaError or StoreError."""
+    """Return the partitions whose records on Kafka are not all in the lake, each with since when or why.
+
+    `chains` are the lake's partitions; all Kafka partitions of their topics are checked. Raises KafkaError or
+    StoreError.
+    """
     archived = {(chain.topic, chain.partition): chain for chain in chains if chain.links}
     bounds = bounds_of(kafka, current_places(kafka, sorted(PARTITIONS_OF.keys() & {chain.topic for chain in chains})))
 

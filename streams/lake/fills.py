@@ -56,7 +56,9 @@ class _Journaled(NamedTuple):
 
 
 def complete_fills(kafka: Kafka, progress: Callable[[int, int], None] = lambda _done, _total: None) -> list[Completed]:
-    """Append what only the journal has, for each running book that uses Quorum's executor.
+    """Append to the topic `fills` the records that it has lost but the journal still has, as after a restore.
+
+    This covers each running book that uses Quorum's executor.
 
     No worker may run. An interrupted call can be repeated. `progress` receives the offsets done and the total, of one
     partition after another. Raises KafkaError if the journal or `books` is missing, or another program writes.

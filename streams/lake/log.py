@@ -56,7 +56,10 @@ class Lacking(NamedTuple):
         )
 
     def ends_before(self, at: int) -> bool:
-        """Return whether the copy lacks an entry from before this time in ns, and all later ones."""
+        """Return whether the lake's copy of these topics was cut off before the time `at`, in ns.
+
+        That is the case if it lacks a journal entry from before `at`, and has no later one.
+        """
         return any(entry > self.newest_found and entry.at < at for entry in self.entries)
 
 
@@ -83,7 +86,10 @@ class LakeLog(BookLog):
         """Return the desk's last report on how far it had come, if the lake has one."""
 
     def lacking_inputs(self) -> Iterator[Lacking]:
-        """Yield what the lake lacks of the inputs that `journal` has returned. A single chain cannot lack a topic."""
+        """Yield the commands and fills that `journal` has returned, but that the lake's copies of their topics lack.
+
+        The lake of a SQLite log yields nothing, because it archives all topics together.
+        """
         yield from ()
 
     def _advance(self, rows: int) -> None:

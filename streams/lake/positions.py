@@ -27,7 +27,11 @@ OPEN_NS = 5 * NS_PER_MIN
 
 
 def move_readers(kafka: Kafka, topics: Collection[str]) -> None:
-    """Prepare the restored `topics` for sequencers and gateways. Raises KafkaError if Kafka refuses."""
+    """Prepare topics that were restored from a lake, so that their readers do not start again at the first record.
+
+    Input topics are padded up to the offsets that the sequencers had reached, except those whose loss must be noticed,
+    such as `fills` and `control`. Gateways are moved past old questions. Raises KafkaError if Kafka refuses.
+    """
     _extend_inputs(kafka, topics)
     if REQUESTS in topics:
         _skip_old_questions(kafka)

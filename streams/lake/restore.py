@@ -232,7 +232,10 @@ def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition
 
 
 def has_survived(kafka: Kafka, store: Store, chain: Partition, high: int) -> bool:
-    """Return whether Kafka has the lake's last segment."""
+    """Return whether a Kafka partition, whose end offset is `high`, still matches the lake's last segment of it.
+
+    If not, the topic was recreated or truncated. The result is True if the lake has no segment of it.
+    """
     if not chain.links:
         return True
     last = chain.links[-1].manifest
@@ -262,7 +265,7 @@ def record_of(message: Message) -> KafkaRecord:
 
 
 def is_same(record: KafkaRecord, other: KafkaRecord) -> bool:
-    """Return whether `other` is an archived record or its restored copy."""
+    """Return whether two records are equal. Timestamps are ignored if a restore cannot reproduce `record`'s."""
     if _has_restorable_time(record):
         return record == other
     unstamped = {"timestamp_ms": 0, "timestamp_type": 0}

@@ -174,10 +174,10 @@ def check_history(kafka: Kafka, chain: Chain, topic: str, partition: int) -> Non
 
 
 def archive(position: Position, end: int, records: pa.Table) -> Manifest | int:
-    """Write the segment that ends before `end`, or a shorter one that a previous archiver planned.
+    """Write the records before the offset `end` to the lake as one segment, and return its manifest.
 
-    Return the manifest. If the planned segment ends after `end`, return its end instead: more records are needed.
-    Raises StoreError.
+    If a previous archiver has already planned this segment, its end applies instead. If that is after `end`, nothing is
+    written and that offset is returned: more records are needed. Raises StoreError.
     """
     planned = position.chain.plan(position.first, end)
     if planned > end:

@@ -38,7 +38,7 @@ from quorum.streams.ops.export import Exported, export
 
 
 class Session(NamedTuple):
-    """What was read from a lake."""
+    """A live book's session as exported from a lake, with how far its log is complete."""
 
     lake: LakeLog
     exported: Exported

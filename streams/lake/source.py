@@ -19,7 +19,7 @@ _SIGNS_OF_A_LAKE = "manifests/journal", "raw/journal", "raw/books", *(f"{'*/' * 
 
 
 class Opened(NamedTuple):
-    """The folder of a run."""
+    """A run's folder that is ready to read: the user's own, or a temporary one exported from a lake."""
 
     folder: Path
     session: Session | None = None
@@ -36,9 +36,10 @@ def is_lake(source: str) -> bool:
 
 @contextmanager
 def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterator[Opened]:
-    """Yield a folder as it is, or a book's session in a lake as a temporary one. Raises QuorumError.
+    """Open a run's folder or a lake, and yield a run's folder to read. Raises QuorumError.
 
-    `book` may be empty if the lake has only one. Unless it is `measured`, a session has only its settings and its log.
+    From a lake, the live session of `book` is exported to a temporary folder; `book` may be empty if there is only one.
+    With `measured=False`, that folder has only the settings and the log, without summary, tables and report.
     """
     if not is_lake(source):
         if book:
@@ -61,7 +62,7 @@ def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterat
 
 @contextmanager
 def open_sources(sources: Sequence[str], book: str) -> Iterator[list[Path]]:
-    """Yield the folders of several sources. `book` applies to the lakes among them. See `open_source`."""
+    """Open several run folders or lakes as `open_source` does, and yield their folders. `book` applies to the lakes."""
     lakes = [*filter(is_lake, sources)]
     if book and not lakes:
         raise ArchiveError("--book chooses among the books of a lake; name a lake, or omit --book")

@@ -88,7 +88,7 @@ class StateChoice:
         self._states, self._left_out = cache(self._read_states), cache(self._find_left_out)
 
     def keeps(self, topic: str, record: KafkaRecord) -> bool:
-        """Return whether to restore a record of one of the `CHOSEN` topics.
+        """Return whether to restore a snapshot or a progress report from the lake. `topic` is one of `CHOSEN`.
 
         A progress report beyond the journal's end is restored: no desk relies on it, and it tells executors that
         journal entries were lost.

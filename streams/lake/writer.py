@@ -59,7 +59,10 @@ def runs(records: Sequence[KafkaRecord], first: int, end: int) -> Iterator[Run]:
 
 
 def transactions(found: Iterator[Run], max_gaps: int) -> Iterator[list[Run]]:
-    """Group the runs whose gaps one transaction fills. A run without a gap is a group of its own."""
+    """Group runs of consecutive records, so that one Kafka transaction can fill the offset gaps of each group.
+
+    A group has at most `max_gaps` runs. A run that no gap follows starts a new group.
+    """
     group: list[Run] = []
     missing = 0
     for run in found:
@@ -73,7 +76,10 @@ def transactions(found: Iterator[Run], max_gaps: int) -> Iterator[list[Run]]:
 
 
 class Writer:
-    """The only writer of a partition, from the offset `at` on."""
+    """Restores records to one Kafka partition at their original offsets, from the offset `at` on.
+
+    No other program may write to the partition meanwhile.
+    """
 
     def __init__(self, kafka: Kafka, topic: str, partition: int, at: int) -> None:
         self._kafka, self._topic, self._partition = kafka, topic, partition
@@ -89,7 +95,9 @@ class Writer:
         """Number of offsets at the partition's start that the caller must delete."""
 
     def write(self, records: Sequence[KafkaRecord], end: int) -> Iterator[int]:
-        """Write records, and fill the other offsets before `end`. A gap must not be split between two calls.
+        """Write records at their original offsets, and fill the unused offsets before `end` with placeholders.
+
+        A gap between offsets must not be split between two calls.
 
         Yields the next offset whenever the partition ends there and no transaction is open. Raises KafkaError if
         another program writes to the partition.

@@ -23,7 +23,7 @@ MAX_ANSWERS = 20_000
 
 
 class Key(NamedTuple):
-    """Identifies a question."""
+    """The cache key of a model's answer: the model, and the digests of its parameters and of the prompt as sent."""
 
     model: str
     parameters_sha256: str

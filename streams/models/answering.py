@@ -40,7 +40,7 @@ log = getLogger("quorum.gateway")
 
 
 class Answering:
-    """The models of some books, and the requests that wait for them."""
+    """The gateway's core: gets verdicts from the cache or by calling models within budget, and publishes them."""
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class Answering:
             self._asking.record_call((call.book, call.model), call.observed_at)
 
     def ask(self, request: VerdictRequested) -> None:
-        """Open a request. A later step publishes its verdict."""
+        """Start answering a request, from the cache or by calling its model. A later `step` publishes the verdict."""
         self._unfinished.add(request.id)
         if (request.book, request.model) in self.outside:
             self._ask_outside(request)
@@ -141,7 +141,10 @@ class Answering:
         self._watch_circuits()
 
     def drop(self, requests: Collection[str]) -> None:
-        """Leave requests to another gateway. Calls under way still publish their answers."""
+        """Abandon the requests with these ids, which another gateway now handles.
+
+        Calls that are already under way still publish their answers.
+        """
         self._unfinished.difference_update(requests)
         self._deferred = [request for request in self._deferred if request.id not in requests]
         for request in self._asking.drop(requests):

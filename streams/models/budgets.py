@@ -36,7 +36,10 @@ class CallWriter(Protocol):
 
 
 class Account:
-    """One book's budget, and its call log while this gateway has the book. Any thread may use it."""
+    """One book's budget for model calls, with the log that records them. Any thread may use it.
+
+    `log` is None, and no call is allowed, unless this gateway is responsible for the book.
+    """
 
     def __init__(self, book: Book, alert: Callable[[AlertRaised], None], clock: Callable[[], int]) -> None:
         """Start closed, with nothing spent. `alert` may be called from any thread."""

@@ -48,7 +48,10 @@ class _PendingWrite:
 
 
 class CallLog:
-    """Writes the log of one partition. Any thread may call `append`; one background thread writes in batches."""
+    """Records model calls on Kafka, for the books of one partition.
+
+    Any thread may call `append`; one background thread writes in batches.
+    """
 
     def __init__(self, kafka: Kafka, partition: int, writer: str) -> None:
         """Take over the log and fence its previous writer. Raises KafkaException if the cluster fails."""
@@ -113,7 +116,7 @@ def _release(waiting: Iterable[_PendingWrite | None], failure: str) -> None:
 
 
 class Opened(NamedTuple):
-    """Partitions whose books may now call their models, with the history read back."""
+    """The model-call logs that a gateway has just taken over, with the last day's calls and verdicts."""
 
     logs: Mapping[int, CallLog]
     generation: int
@@ -125,7 +128,10 @@ class Opened(NamedTuple):
 
 
 class CallLogs:
-    """The logs that a gateway has taken over. Call it from the gateway's thread; another thread reads history."""
+    """Manages the logs of model calls for the partitions that are assigned to one gateway.
+
+    Call it from the gateway's thread. Another thread reads the history of new partitions.
+    """
 
     def __init__(self, kafka: Kafka, accounts: Mapping[str, Account], clock: Callable[[], int]) -> None:
         """`accounts` are those of all books, by name. Each gets its partition's log while this gateway has that."""
@@ -155,7 +161,10 @@ class CallLogs:
         return sorted(self._opening)
 
     def opened(self) -> list[Opened]:
-        """Return what was taken over since the last call. Raises the error if reading or writing a log failed."""
+        """Return the call logs whose takeover has finished since the last call; pass each result to `admit`.
+
+        Raises the error if reading or writing a log failed.
+        """
         found: list[Opened] = []
         for result in drained(self._opened):
             if isinstance(result, Exception):
@@ -167,7 +176,7 @@ class CallLogs:
         return found
 
     def admit(self, opened: Opened) -> None:
-        """Enable calls for the books of partitions that this gateway still has."""
+        """Allow model calls for the books of newly opened logs. Close the logs of partitions that were lost since."""
         for partition, log in opened.logs.items():
             if self._opening.get(partition) == opened.generation:
                 del self._opening[partition]

@@ -45,7 +45,7 @@ class _Model:
 
 
 class Asking:
-    """The open requests and the calls that answer them."""
+    """Calls voters concurrently, one thread per call, and gives each request a verdict or a failure by its deadline."""
 
     def __init__(
         self, voters: Mapping[Name, Voter], clock: Callable[[], int], terms: Mapping[Name, Terms] | None = None
@@ -64,9 +64,10 @@ class Asking:
         return len(self._open)
 
     def ask(self, request: VerdictRequested) -> None:
-        """Open a request. It fails at once if its deadline has passed or its model cannot be called.
+        """Queue a request for its model. `answers` returns the verdict later.
 
-        A request that is already open is not asked again.
+        The request fails at once if its deadline has passed or its model cannot be called. One that is already pending
+        is not asked again.
         """
         if request.id in self._open:
             return

@@ -13,7 +13,10 @@ from quorum.schemas.fields import as_name
 
 
 class Searching:
-    """The searches under way. One that a crash loses is not repeated: the desk asks its question without passages."""
+    """Searches the books' documents for passages to put in prompts, on a background thread.
+
+    A search that a crash loses is not repeated: the desk then asks its question without passages.
+    """
 
     def __init__(self, books: Sequence[Book], clock: Callable[[], int]) -> None:
         """Begin to load the models. If that fails, the first search says why."""
@@ -38,7 +41,7 @@ class Searching:
         return request.answer(self._clock(), passages)
 
     def answers(self) -> list[PassagesRetrieved]:
-        """Return the new answers."""
+        """Return the results of the document searches that have finished since the last call, in order of request."""
         done = []
         while self.open and self.open[0].done():
             done.append(self.open.pop(0).result())

@@ -77,7 +77,10 @@ class OffsetTracker:
 
 
 class Gateway(Part):
-    """One member of the consumer group."""
+    """The gateway role on Kafka: sends requests to their models and publishes the verdicts.
+
+    Several gateways share the partitions as a consumer group.
+    """
 
     def __init__(
         self,

@@ -154,7 +154,10 @@ def endpoint_of(model: ModelSettings) -> str:
 
 
 def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], Terms]:
-    """Return the terms of each book's outside models. Those with the same endpoint and id share a circuit."""
+    """Return the concurrency limit, rate limit and circuit breakers of each outside model, by (book, model name).
+
+    Models with the same endpoint and id share a circuit breaker.
+    """
     outside = {(book.name, name): model for book in books for name, model in book.models.items() if model.is_outside}
     circuits = {endpoint: Circuit(endpoint) for endpoint in map(endpoint_of, outside.values())}
     return {

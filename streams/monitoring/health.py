@@ -80,17 +80,18 @@ class Health:
         self._set(part, "running")
 
     def restarting(self, part: str, error: str, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
-        """Report that a part ended with `error` and will be restarted.
+        """Report that a part ended with `error` and will be restarted. Return the seconds to wait before that.
 
-        Return the seconds to wait before the restart. They double each time, and are short again once the part has
-        worked. `asked_s` and `draw` are those of `backoff_s`.
+        The wait doubles each time, and is short again once the part has worked. `asked_s` is a wait that a server has
+        asked for, and `draw` is the random number for jitter; see `backoff_s`.
         """
         return self._failed(part, "restarting", error, asked_s, draw)
 
     def waiting(self, part: str, error: str, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
-        """Like `restarting`, for a failure of a venue or a source of data.
+        """Report that a part failed because a venue or a data source is down. Return the seconds until it retries.
 
-        A new process would fare no better, so the worker is not ready, but stays healthy however long it lasts.
+        The worker is then not ready. Unlike with `restarting`, it stays healthy however long that lasts, because a new
+        process would fare no better. The arguments are those of `restarting`.
         """
         return self._failed(part, "waiting", error, asked_s, draw)
 
@@ -137,14 +138,20 @@ class Health:
             )
 
     def healthz(self) -> tuple[bool, dict[str, object]]:
-        """Return the process's health and the page. A part that keeps restarting makes it unhealthy."""
+        """Return whether the process is healthy, and the JSON body of the liveness page.
+
+        A part that keeps restarting makes it unhealthy.
+        """
         now, (parts, _) = self._clock(), self._with_included()
         if any(part.is_stuck(now) for part in parts.values()):
             return False, self._page("restarting", parts)
         return True, self._page("ok", parts)
 
     def readyz(self) -> tuple[bool, dict[str, object]]:
-        """Return the worker's readiness and the page. It is ready if every part runs and no probe objects."""
+        """Return whether the worker is ready, and the JSON body of the readiness page.
+
+        It is ready if every part runs and no `probe` reports a problem.
+        """
         parts, reasons = self.state()
         return not reasons, self._page("not ready" if reasons else "ready", parts) | {"reasons": reasons}
 

@@ -166,7 +166,7 @@ class SequencerMeter:
 
 
 class ShownBook(Protocol):
-    """A book on this worker, as far as its gauges show it."""
+    """The attributes of a running book that its Prometheus gauges are set from."""
 
     name: str
     seq: int
@@ -314,7 +314,7 @@ class FeedMeter:
 
 
 def show_value(progress: JournalProcessed) -> None:
-    """Set a book's gauges from the report of its desk that `quorum status` reads too."""
+    """Set a book's gauges for equity, price time, stale prices and next market open from its desk's progress report."""
     if value := progress.valuation:
         EQUITY.labels(progress.book).set(float(value.equity))
         PRICE_TIME.labels(progress.book).set(value.priced_at / NS_PER_S)

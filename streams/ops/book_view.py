@@ -137,7 +137,7 @@ class BookView(msgspec.Struct, kw_only=True):
     """The setting `cash`, by the journal entry from which it applies."""
 
     def take_settings(self, event: BookChanged) -> None:
-        """Note what the view needs of new settings, even if a newer version wrote them."""
+        """Update the view's accounts, instruments and cash from new settings, even if a newer version wrote them."""
         self.has_settings = True
         self.projection.apply(event)
         with suppress(*UNREADABLE):
@@ -157,7 +157,11 @@ class BookView(msgspec.Struct, kw_only=True):
             self.begun_at = event.observed_at
 
     def venue_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
-        """Yield why orders do not reach the book's accounts at `now`, with or without `differences` and `bans`."""
+        """Yield a message for each reason why the book's orders are not executed at `now`, such as a silent executor.
+
+        `differences=False` leaves out executors that report a mismatch with their account. `bans=False` leaves out
+        those whose problem blocks only entries.
+        """
         is_overdue = self.entry_at - self.ordered_at > OLD_NS + 2 * self.latency_ns
         is_on_paper = self.has_settings and not self.accounts  # its executor sends no reports
         if is_on_paper and is_overdue and self.answered_at < self.ordered_at:
@@ -196,9 +200,10 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def positions(self) -> dict[str, Decimal]:
-        """Return the signed quantities by instrument: those that the desk has reported, with its changes since.
+        """Return the signed position by instrument: the desk's last report, updated with later position changes.
 
-        `portfolio` may lack records, and keeps those of a time that a restored journal has lost.
+        The topic `portfolio` alone is used only without such a report, because it may lack records, or have some that a
+        restored journal has lost.
         """
         if self.desk_positions is None:
             return self._projected
@@ -240,7 +245,7 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def command(self) -> str:
-        """Return the status that results from the commands that the desk has processed; empty if there is none."""
+        """Return "paused", "closing" or "killed" if the desk has processed such a command that still holds; else ""."""
         return self._with_commands().halt_status or ""
 
     @property
@@ -266,9 +271,10 @@ class BookView(msgspec.Struct, kw_only=True):
         return command.id in self.answered or is_passed
 
     def state(self, now: int, logged: Status | None = None) -> State:
-        """Return the state at `now`. Missing workers outrank commands and breakers, and those outrank prices.
+        """Return the book's overall state at `now`, in ns, such as "running", "paused" or "no worker".
 
-        `logged` is the status in a timeline, for a reader who gives commands and breakers to that instead of the view.
+        A missing worker takes precedence over commands and breakers, and those over stale prices. A caller that tracks
+        commands and breakers in a timeline, instead of in this view, passes that timeline's status as `logged`.
         """
         status = self._with_commands().status(self.instruments, self._processed)
         if status in ("retired", "stopped"):

@@ -75,7 +75,10 @@ def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
 
 
 def rule_effects(desk: Desk, after: Book) -> Iterator[str]:
-    """Yield lines that say how a book's strategy continues. The new file is run, and the old one if it is trusted."""
+    """Yield lines that tell the user how the settings `after` would affect a running strategy and its positions.
+
+    This runs the new strategy file, and the old one if it is trusted.
+    """
     before, new = desk.book, Host(continued(desk, after), live(after.code))
     try:
         old = Host(desk, live(after.code)).strategy

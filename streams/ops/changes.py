@@ -41,7 +41,7 @@ def code_run_by(event_log: EventLog, name: str) -> list[Code]:
 
 
 class Start(NamedTuple):
-    """The settings with which a book starts or continues, and what they come from."""
+    """The settings with which a book starts or continues (`book`), with those of its file and those now running."""
 
     book: Book
     file: Book
@@ -70,9 +70,11 @@ class Start(NamedTuple):
 
 
 def start_of(registry: Registry, file: Book) -> Start:
-    """Return a new book as it is, and a running one with only the edits of its file since the last start.
+    """Return the settings with which a book starts or continues, given those in its `file`.
 
-    Raises BookError if they contradict the other settings, or if those are unreadable or have code that is not trusted.
+    A new book uses the file as it is. A running book keeps its current settings, plus the edits made to the file since
+    the last start. Raises BookError if those edits contradict the other settings, or if the current settings are
+    unreadable or have code that is not trusted.
     """
     if why := registry.unreadable.get(file.name):
         raise BookError(f"{file.name} cannot continue: {why}; close it with the version that started it, and rename it")

@@ -48,7 +48,9 @@ def check_feeds(book: Book, feeds: Mapping[str, Kind]) -> None:
 
 
 def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: str) -> list[HistoryGiven]:
-    """Do what `check_feeds` does, and return the bars before `now` as one event per instrument that has candles.
+    """Fetch a book's warm-up bars before `now` from its exchanges, as one event per instrument that has candles.
+
+    The feeds are checked as in `check_feeds`.
 
     The newest closed bar is left to a feed of the book's bars. The rule is then called on it at once, and the book
     takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. The book may come from
@@ -70,7 +72,7 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
 
 
 def history_ends(histories: Iterable[HistoryGiven]) -> dict[Stream, Newest]:
-    """Return the `since` from which feeds continue these histories, without a hole or an overlap."""
+    """Return where each stream's warm-up history ends: the `since` from which feeds continue without a gap."""
     ends: dict[Stream, Newest] = {}
     for each in histories:
         ends[BarClosed, each.instrument] = Newest(end_of(each), each.id, each.bars[-1].close)

@@ -121,7 +121,10 @@ class Overview:
         handler(self, self._view(book), event)
 
     def trusts(self, topic: str, event: Event) -> bool:
-        """Return whether the writers of a topic may send an event. The book's settings must have been applied."""
+        """Return whether an event is legitimate on this topic. The book's settings must have been applied.
+
+        Its type must belong to the topic, and a book with real accounts takes nothing from `paper-fills`.
+        """
         view = self.books.get(event.book or event.key)
         return topic in TOPICS_OF[type(event)] and not (topic == PAPER_FILLS and view and view.accounts)
 
@@ -134,7 +137,7 @@ class Overview:
         return sorted((view for view in known if retired or not view.projection.is_retired), key=lambda view: view.book)
 
     def partial_of(self, book: str) -> bool:
-        """Return whether older records may contain positions, breakers or orders that are not shown."""
+        """Return whether a book's view may lack positions, breakers or orders, as old records were not read."""
         return partition_of(book) in self.partial
 
     def is_answered(self, view: BookView, order: str) -> bool:

@@ -129,7 +129,8 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
 def status_of(view: BookView, now: int, logged: BookState | None = None) -> BookStatus:
     """Return a book's status at `now`, in ns.
 
-    A follower keeps commands, breakers and orders in a timeline instead of the view, and passes its newest state.
+    A caller that tracks commands, breakers and orders in a timeline, instead of in `view`, passes that timeline's
+    newest state as `logged`.
     """
     state, value, mark = view.state(now, logged.status if logged else None), view.valuation, view.mark
     priced_at = value.priced_at if value else 0

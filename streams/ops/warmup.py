@@ -18,14 +18,14 @@ log = getLogger("quorum.warmup")
 
 
 class WarmUp(Part):
-    """Sends each book its history once. A book that already has a history keeps it."""
+    """Sends each book the historical bars on which its indicators warm up. A book that already has them keeps them."""
 
     def __init__(self, event_log: EventLog, histories: Callable[[], Iterable[HistoryGiven]]) -> None:
         """`histories` reads them from an archive or a venue, and is called when the part runs."""
         self._event_log, self._histories = event_log, histories
 
     def turns(self) -> Turns:
-        """Send each history. Raises what `histories` raises."""
+        """Send each book its warm-up bars, until its journal has them. Raises whatever fetching the bars raises."""
         for history in self._histories():
             yield 0
             yield from self._send(history)

@@ -67,7 +67,7 @@ PART = "executor"
 
 
 class Offsets(msgspec.Struct, frozen=True):
-    """Where to continue reading, in the book's partition of each topic."""
+    """The Kafka offsets from which a paper account continues reading, in its book's partition of each topic."""
 
     journal: int = 0
     orders: int = 0
@@ -78,7 +78,7 @@ class Offsets(msgspec.Struct, frozen=True):
 
 
 class PaperState(msgspec.Struct, frozen=True):
-    """Contents of a snapshot."""
+    """A paper account's snapshot: the simulated exchange, the order events not yet published, and read offsets."""
 
     settings: str
     exchange: bytes
@@ -185,14 +185,15 @@ class PaperBook:
             self._decisions[answer.seq] = offset, answer
 
     def update_progress(self, processed: JournalProcessed | BookHost) -> None:
-        """Update how far the desk is. An older report that is sent again is ignored."""
+        """Note the last journal entry that the desk has processed, and its order count. Older reports are ignored."""
         if processed.seq > self._desk_seq:
             self._desk_seq, self._desk_orders = processed.seq, processed.orders
 
     def advance_exchange(self, now: int, row: Event | None) -> None:
-        """Advance the exchange to `now`, or show it a market event ahead of its journal entry.
+        """Advance the simulated exchange to `now`, in ns. If `row` is given, process that market event instead.
 
-        For a host that journals nothing in between: in a replay, the exchange sees a row before the desk does.
+        The exchange then sees `row` before the desk does, as in a replay. The caller must journal nothing else before
+        that event.
         """
         self._process_rows()
         if row is None:
@@ -211,7 +212,10 @@ class PaperBook:
     # Processing
 
     def advance(self) -> None:
-        """Process every entry that the desk has processed, once all orders that followed from them are here."""
+        """Run the simulated exchange over the journal entries that the desk has processed, with their orders.
+
+        Nothing happens until all those orders have arrived. Raises KafkaError if there are more than the desk reported.
+        """
         if self.has_unexpected_orders:
             raise KafkaError(
                 f"book {self.name}: {self._arrived} orders up to entry {self._desk_seq}, but the desk reported "
@@ -391,7 +395,7 @@ class PaperBook:
 
     @property
     def due(self) -> int:
-        """Time of the next answer held back, in ns; NEVER if there is none."""
+        """The time in ns at which the next fill or other order event is to be released; NEVER if none is pending."""
         return self._pending_answers[0][0] if self._pending_answers and not self.is_moving else NEVER
 
     def processed(self, cause: str) -> JournalProcessed:
@@ -425,14 +429,14 @@ class PaperBook:
         return self.difference(f"{self.seq}/stopped", text, "Restart the executor.", now)
 
     def release(self, now: int) -> list[Answer]:
-        """Return the answers observed by `now` in time order, each once."""
+        """Remove and return the pending fills and other order events that are due by `now`, in ns, in order of time."""
         ready: list[Answer] = []
         while self.due <= now:
             ready.append(heappop(self._pending_answers)[2])
         return ready
 
     def mark_produced(self, produced: Sequence[Answer]) -> None:
-        """Register answers produced after the state was saved, so that they are not produced again."""
+        """Register the fills and other order events published since the snapshot, so that they are not repeated."""
         self._produced.update(answer.id for answer in produced)
         self._ended.update(each.order for each in produced if isinstance(each, OrderAnswer) and ends_order(each))
         self._pending_answers = [
@@ -442,7 +446,11 @@ class PaperBook:
     # Snapshots
 
     def resume_offsets(self, next_offsets: Offsets) -> Offsets:
-        """Return the offsets that the current state needs, if the topics were read up to `next_offsets`."""
+        """Return the offsets from which to read after restoring the current state.
+
+        These are `next_offsets`, up to which the topics were read, moved back to any records still waiting to be
+        processed.
+        """
         next_offsets = Offsets(*map(max, astuple(next_offsets), astuple(self.offsets)))  # other books may be behind
         journal = next_offsets.journal if self.reread_from is None else self.reread_from
         return Offsets(
@@ -502,9 +510,9 @@ class PaperBook:
         return True
 
     def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:
-        """Start a new account from a book that has booked all answers so far. `orders` are the open ones, by id.
+        """Rebuild the paper account from the desk's cash and positions. The desk must have booked all fills so far.
 
-        Raises KafkaError if the book has stopped.
+        `orders` are the open orders, by id. Raises KafkaError if the book has stopped.
         """
         desk = host.running.desk
         if desk is None or host.failure is not None:

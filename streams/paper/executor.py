@@ -106,7 +106,10 @@ class PaperExecutor(Part):
         """Answers produced since the start."""
 
     def turns(self) -> Turns:
-        """Execute, and save the states at the end. Raises if the cluster fails or another executor takes over."""
+        """Simulate the books' orders and publish the fills until stopped, then save the accounts' snapshots.
+
+        Raises if the cluster fails or another executor takes over.
+        """
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
         while True:
             self._next_snapshot = time.monotonic() + self._snapshot_every_s

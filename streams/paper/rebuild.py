@@ -31,10 +31,11 @@ def orders_in(desk: Desk) -> dict[str, Order]:
 
 
 def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) -> tuple[bytes, list[OrderCanceled]]:
-    """Return the snapshot of an exchange that holds what the desk holds, and the cancels of the orders that it lacks.
+    """Return a snapshot of a simulated exchange with the desk's cash and positions, and cancel events for orders.
 
-    `requests` are the open orders by id, including those of the lost history, which the desk does not know. `now`, in
-    ns, makes new ids differ from all that were used before.
+    Resting stops and take-profits are placed again, and all other orders are canceled. `requests` are the open orders
+    by id, including any that the desk does not know because their journal entries were lost. `now`, in ns, makes new
+    ids differ from all that were used before.
     """
     book, accounts = desk.book, desk.accounts
     state = empty_state(list(desk.instruments))

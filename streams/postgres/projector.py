@@ -74,7 +74,10 @@ class Projector:
         self.tables = Tables(connection, f"live:{kafka.namespace}".rstrip(":"), self._origin)
 
     def catch_up(self, *, rebuild: bool = False) -> str:
-        """Project up to the current end of the topics, and return a summary. A rebuild is one transaction."""
+        """Copy events to PostgreSQL up to the current end of the topics, and return a line with the row counts.
+
+        `rebuild` first deletes the rows from these topics, and does everything in one transaction.
+        """
         with self.tables.transaction(replace=True) if rebuild else nullcontext():
             for is_caught_up in self.batches():
                 if is_caught_up:
@@ -82,7 +85,7 @@ class Projector:
         return self.tables.summary()
 
     def batches(self) -> Iterator[bool]:
-        """Write one batch after the other. After each, yield whether all that existed at the start is projected."""
+        """Copy events to PostgreSQL in batches. After each, yield whether all that existed at the start is copied."""
         with self.tables.transaction():
             bounds = bounds_of(self._kafka, ALL_PARTITIONS)  # under the lock, so no stored offset is newer
             offsets = self._start(bounds)

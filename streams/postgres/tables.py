@@ -72,7 +72,10 @@ log = getLogger("quorum.postgres")
 
 
 class Tables:
-    """The rows of one source. Call the methods that write inside `transaction`."""
+    """Writes the events of one source, a run or a Kafka namespace, to PostgreSQL's tables.
+
+    Call the methods that write inside `transaction`.
+    """
 
     def __init__(self, connection: psycopg.Connection, source: str, origin: str) -> None:
         """`origin` identifies the log behind the source, so that rows of two logs never mix."""

@@ -90,7 +90,7 @@ def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
 
 
 class BookFeeds(Part):
-    """The feeds of the running books that have these names."""
+    """Runs the feeds that the named books need, and starts and stops feeds as those books' settings change."""
 
     def __init__(
         self,

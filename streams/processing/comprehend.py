@@ -48,7 +48,7 @@ class Scorer(Protocol):
     """A paid service that scores texts."""
 
     def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
-        """Return a score for each text. Raises CallError."""
+        """Return a sentiment score from -1 to 1 for each text. Raises CallError on failure or after `within_s`."""
 
 
 class DailySpending(msgspec.Struct, frozen=True):
@@ -121,7 +121,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
 
 
 def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Windows:
-    """Return windows that measure texts by the lexicons and by Comprehend, up to a daily cap."""
+    """Return time windows that score texts' sentiment by word lists and, up to `per_day_usd`, by Comprehend."""
     measurer = Measurer(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
     return sentiment_windows(measurer.measure)
 
@@ -146,7 +146,10 @@ class Measurer:
         self._known: Published = {}
 
     def measure(self, texts: pa.Table) -> Iterator[SentimentMeasured]:
-        """Measure the hours of texts given in `TEXT_COLUMNS`. Skip an hour that is over budget or fails."""
+        """Yield the hourly sentiment of a table of texts with the columns `TEXT_COLUMNS`.
+
+        An hour is skipped if it would exceed the budget, or if scoring fails.
+        """
         for hour in hours_of(texts):
             rows = [row for row in hour.rows if readable(row["text"]).strip()]
             if rows:

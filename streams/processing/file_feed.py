@@ -52,7 +52,7 @@ class _File:
 
 
 class Files:
-    """Publishes the rows of the files that match the feed's keys."""
+    """A feed that follows JSON-lines or CSV files, and publishes their rows as tweets or news under the feed's keys."""
 
     def __init__(self, name: str, settings: FilesFeed) -> None:
         self._name, self._settings, self._path = name, settings, Path(settings.path)

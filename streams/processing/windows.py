@@ -62,7 +62,7 @@ def _number(id: str) -> int:
 
 
 class Mark(msgspec.Struct, frozen=True):
-    """How far a stream has been processed."""
+    """The watermark of a `Windows`: which time windows are finished, and which are too incomplete to publish."""
 
     finished_at: int = 0
     """Time in ns. Intervals that were over by then are finished."""
@@ -103,7 +103,10 @@ class Windows:
         """Records that arrived after their interval was finished, counted once per interval."""
 
     def add(self, event: Event, place: Place, offset: int) -> None:
-        """Add a record to its intervals, except those that are finished or incomplete."""
+        """Add an event to the time windows that contain it, except those that are finished or incomplete.
+
+        `place` and `offset` locate its Kafka record, so that `first_needed` can say where to resume.
+        """
         if type(event) not in self._kinds:
             return
         at: int = getattr(event, self._time)
@@ -141,7 +144,7 @@ class Windows:
         self._next_end = min((end for end, _, _ in self._open), default=NEVER)
 
     def mark_before(self, end: int) -> Mark:
-        """Return the mark from which the intervals that end at `end`, in ns, and all later ones are published."""
+        """Return the watermark to resume from in order to publish all windows that end at or after `end`, in ns."""
         return Mark(end + LATENESS_NS - 1, min((end - 1) // length * length for length in self._intervals))
 
     def first_needed(self, place: Place, after: int) -> int:
@@ -155,6 +158,9 @@ def bar_windows() -> Windows:
 
 
 def sentiment_windows(extra_measure: Measure | None = None) -> Windows:
-    """Return windows that measure texts by the time at which they were observed. Those of `extra_measure` come last."""
+    """Return windows that score the sentiment of tweets and news, grouped by the time at which they were observed.
+
+    The results of `extra_measure`, a further scorer, follow the built-in ones.
+    """
     kinds, results = (TweetPosted, NewsPublished), partial(_sentiment, extra_measure)
     return Windows((INTERVAL_NS,), kinds, "observed_at", lambda event: [text_row(event)], list, results)

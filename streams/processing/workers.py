@@ -85,7 +85,7 @@ class PartitionState(NamedTuple):
 
 
 class Processor:
-    """Computes the results of all partitions. One thread at a time may use it.
+    """Computes bars or sentiment per time window, from all partitions of the raw topics. It is not thread-safe.
 
     A record shows that an interval is over, but other partitions may still hold records of that interval, and a silent
     one looks like one that is slow. So the processor then `needs_ends`, and waits until each partition has been read to
@@ -141,7 +141,7 @@ class Processor:
             )
 
     def to_commit(self) -> tuple[dict[Place, int], Mark]:
-        """Return the offsets at which a successor has to start, and the mark that it needs."""
+        """Return the offsets at which the next worker has to start reading, and the watermark to store with them."""
         return {
             place: self._windows.first_needed(place, after) for place, after in self.next_offsets.items()
         }, self._windows.mark
@@ -153,11 +153,11 @@ class Processor:
 
     @property
     def needs_ends(self) -> bool:
-        """Whether results wait for a call of `set_ends`."""
+        """Whether a time window is over, but its results must wait for the partitions' end offsets; see `set_ends`."""
         return self._windows.due <= self.newest and not self._behind()
 
     def set_ends(self, earlier: Mapping[Place, int], ends: Mapping[Place, int]) -> Iterator[Event]:
-        """Note where all partitions end now, and where they did a moment `earlier`. Yield the complete results."""
+        """Take the partitions' end offsets, now and a moment `earlier`, and yield the results of complete windows."""
         self._earlier, self._ends, self._covered = earlier, ends, self.newest
         return self._emit()
 

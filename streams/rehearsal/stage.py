@@ -66,12 +66,12 @@ The executor therefore publishes all results of an order at once, with their fut
 
 
 def passed_key(book: str) -> str:
-    """Return the key under which the sequencer reports the time."""
+    """Return the key of the records on `progress` by which a rehearsal's sequencer tells the executor the time."""
     return part_key(book, PART)
 
 
 class RehearsalExecutor(PaperExecutor):
-    """The paper executor on archive time. It also reports its progress."""
+    """The paper executor of a rehearsal. It follows the historical data's time, and also reports its progress."""
 
     def __init__(self, kafka: Kafka, partition: int, book: Book) -> None:
         """Execute for one book."""
@@ -109,7 +109,7 @@ class RehearsalExecutor(PaperExecutor):
 
 
 class RehearsalSequencer(Part):
-    """Publishes an archive and sequences it on archive time, for one book."""
+    """Publishes historical data to Kafka and writes one book's journal from it, on the data's own time."""
 
     def __init__(
         self, kafka: Kafka, strategy: RehearsalStrategy, source: Archive, *, on_progress: Callable[[int, int], None]
@@ -148,7 +148,7 @@ class RehearsalSequencer(Part):
         """Set when the archive is finished."""
 
     def turns(self) -> Turns:
-        """Sequence. Raises KafkaError or KafkaException if the cluster fails."""
+        """Publish the historical data and write the journal. Raises KafkaError or KafkaException if Kafka fails."""
         self._journal.open()
         self._journal.seqs[self._name] = 0
         with Reader(self._kafka, dict.fromkeys(self._places, 0), group="sequencer-inputs") as self._reader:

@@ -18,7 +18,7 @@ from quorum.strategies.host.strategy import Journal
 
 
 class RehearsalStrategy:
-    """Follows the entries that the sequencer writes. Whatever the book's code raises is passed on."""
+    """Runs a book's strategy and risk file on a rehearsal's journal entries. Their exceptions are not caught."""
 
     def __init__(self, book: Book) -> None:
         """Load the book's files. Raises BookError if one does not fit the book."""

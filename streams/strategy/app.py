@@ -29,7 +29,7 @@ from quorum.streams.supervision import Turns
 
 
 class PartitionLog:
-    """A `StrategyLog` on one partition."""
+    """The `StrategyLog` on Kafka: reads one journal partition, and writes its strategies' targets and snapshots."""
 
     def __init__(self, kafka: Kafka, partition: int, clock: Callable[[], int]) -> None:
         self._kafka, self._partition = kafka, partition
@@ -87,7 +87,7 @@ class StrategyAgent:
         return first
 
     def save(self) -> None:
-        """Save the states, unless a record is unfinished."""
+        """Save a snapshot of every strategy, unless a journal record has been only partly processed."""
         for strategies in self.partitions.values() if self._is_idle else ():
             strategies.save()
 

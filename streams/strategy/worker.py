@@ -42,7 +42,7 @@ class Batch(NamedTuple):
 
 
 class StrategyLog(Protocol):
-    """What strategies need of a log. One thread at a time uses it."""
+    """The interface by which strategies read the journal, publish targets and save snapshots. It is not thread-safe."""
 
     def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
         """Offer each book its saved states, newest first. Return the positions from which to read on."""
@@ -78,7 +78,7 @@ class HostedBook:
         return is_restored
 
     def feed(self, batch: Batch) -> bool:
-        """Follow the book's new entries. Return False if some before them are missing."""
+        """Pass new journal entries to the strategy. Return False, and pass none, if earlier entries are missing."""
         seq = self.follower.seq
         if batch.entries[0].seq <= seq + 1 <= batch.entries[-1].seq:
             self.follower.feed(batch.entries)
@@ -248,7 +248,10 @@ class Strategies:
         self._isolated: dict[str, IsolatedBook] = {}
 
     def start(self, names: Iterable[str]) -> None:
-        """Bring books from their saved states to the journal's end. Any other book starts with its next entry."""
+        """Restore the named books' strategies from their snapshots, and run them up to the journal's end.
+
+        Any other book's strategy starts when its next entry arrives.
+        """
         self._followers.process((), starting=names)
 
     def process(self, batches: Iterable[Batch]) -> None:

@@ -103,7 +103,7 @@ class FetchConsumer(CommittedConsumer):
         return positions
 
     async def commit_with_note(self, positions: Mapping[TP, int], note: str) -> bool:
-        """Commit offsets with a note. Return False if the group has given the partitions to other workers."""
+        """Commit offsets, with `note` as their metadata. Return False if other workers now have the partitions."""
         try:
             await self._thread.call_thread(self._thread.commit_with_note, positions, note)
         except (CommitFailedError, IllegalStateError):

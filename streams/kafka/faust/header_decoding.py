@@ -30,7 +30,7 @@ log.addFilter(Repeats(exempt=""))
 
 
 def install() -> None:
-    """Make every aiokafka consumer of this process read batches through this module."""
+    """Patch aiokafka in this process so that its consumers can read records whose header names are not UTF-8."""
     fetcher.MemoryRecords = _Batches
 
 

@@ -79,7 +79,7 @@ class CommittedConsumer(Consumer):
         """Keep fetching the partition. The consumer then waits for space in the queue; Faust would sleep for 1 s."""
 
     def wrap(self, tp: TP, offset: int, value: Any) -> ConsumerMessage:  # noqa: ANN401 - Faust passes it on unread
-        """Return a message whose value stands for several records."""
+        """Wrap `value`, which holds several records of a partition, in one Faust message at `offset`."""
         generation = self.app.consumer_generation_id
         return ConsumerMessage(*tp, offset, 0.0, 0, None, None, value, None, 0, 0, tp, generation_id=generation)
 

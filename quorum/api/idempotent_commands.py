@@ -52,11 +52,20 @@ class Commander:
         self._threads = ThreadPoolExecutor(3 * MAX_WAITING, "command")
 
     async def send(
-        self, caller: Credential, book: str, kind: type[Command], fields: dict[str, Any], wait_s: float, key: str = ""
+        self,
+        caller: Credential,
+        book: str,
+        kind: type[Command],
+        fields: dict[str, Any],
+        wait_s: float,
+        key: str = "",
+        *,
+        objection: str = "",
     ) -> Receipt:
         """Send a command to the book with this id. The route has checked that the caller may.
 
-        The same caller, command and `key` give the same event id, which the journal accepts once.
+        The same caller, command and `key` give the same event id, which the journal accepts once. With an
+        `objection`, nothing is sent: a retry is still followed, and a new command is refused for that reason.
         """
         source, event_log = self._sources.find(book), self._sources.event_log
         if source.kind != "live" or event_log is None:
@@ -72,6 +81,8 @@ class Commander:
             return found.seq if found else 0
 
         earlier = entry() if key else 0
+        if objection and not earlier:
+            raise HTTPException(HTTPStatus.CONFLICT, objection)
         if self._waiting["operate" in caller.scopes] >= MAX_WAITING:
             if kind is not KillSwitchPulled:
                 raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")

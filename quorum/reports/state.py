@@ -29,11 +29,12 @@ PriceState = Literal["no prices", "stale prices", "market closed"]
 Money = Literal["paper", "play", "real", "unknown"]
 """`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: the user's executor."""
 MONEY_WORDS: dict[Money, str] = {
-    "paper": "on paper",
-    "play": "play money",
+    "paper": "paper",
+    "play": "testnet",
     "real": "REAL MONEY",
     "unknown": "possibly REAL MONEY",
 }
+"""The terminal, the web UI and messages all use these words."""
 State = Literal[Status, PriceState, "behind", "no worker", "no venue"]
 QuestionEnd = ConsensusReached | ConsensusFailed | QuestionScreened
 

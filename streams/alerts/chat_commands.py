@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from quorum.agents.common.authority import MAX_DELAY_S
 from quorum.connectors.alerts.telegram_bot import Buttons, Request, answers_to
+from quorum.reports.state import MONEY_WORDS, kind_of_money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.commands import COMMANDS
@@ -145,7 +146,7 @@ class ChatCommands:
     def _ask_about_kill(self, request: Request, book: Book) -> Reply:
         code = secrets.token_hex(8)
         self._questions[request.user] = _KillQuestion(code, book.name, time.time_ns())
-        money = ", which trades REAL MONEY" if any(not each.testnet for each in book.accounts.values()) else ""
+        money = f" ({MONEY_WORDS[kind_of_money(book.accounts.values())]})" if book.accounts else ""
         return Reply(
             f"Kill {book.name}{money}? That cancels its orders, closes all its positions at the market, and opens "
             f"nothing until you resume it. Answer within {MAX_DELAY_S} s.",

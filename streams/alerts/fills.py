@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from quorum.display import formats
 from quorum.reports.explain.evidence import Reason
-from quorum.schemas.base import E, venue_of
+from quorum.reports.state import MONEY_WORDS, Money, kind_of_money
+from quorum.schemas.base import E
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed
@@ -48,7 +49,8 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
         if change.order.startswith(EXTERNAL) and not forced_by(change.order):
             why = "someone else has traded at the venue"
         why = why.replace(".py ", " ")  # a chat would take a rule's file for a host name
-        money = "Paper" if change.cause in on_paper else _money_at(book, venue_of(change.instrument))
+        words = MONEY_WORDS["paper" if change.cause in on_paper else _money_of(book)]
+        money = words[0].upper() + words[1:]
         text = f"{money}: {_trade(change, fill)}. {_result(change, book)}. Why: {why or 'the strategy gave no reason'}"
         yield notice_of(change.id, "fill", "info", text, at=(fill or change).occurred_at, book=name, cause=change.cause)
 
@@ -77,10 +79,9 @@ def _find(event_log: EventLog, topic: str, book: str, kind: type[E], ids: set[st
     return found
 
 
-def _money_at(book: Book | None, venue: str) -> str:
-    if book is None or venue not in book.accounts:
-        return "Unknown account"
-    return "Play money" if book.accounts[venue].testnet else "REAL MONEY"
+def _money_of(book: Book | None) -> Money:
+    """Return the kind of money of a fill that is not on `paper-fills`."""
+    return kind_of_money(book.accounts.values()) if book and book.accounts else "unknown"
 
 
 def _trade(change: PositionChanged, fill: OrderFilled | None) -> str:

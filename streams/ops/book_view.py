@@ -11,13 +11,13 @@ import msgspec
 from quorum.agents.common.money import add, subtract, total
 from quorum.reports.projection import Mark, Projection
 from quorum.reports.state import AccountKind, Money, State, Status, kind_of_money, price_state
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
-from quorum.schemas.events.execution import OrderRejected
+from quorum.schemas.events.execution import OrderAccepted, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
 
@@ -117,7 +117,10 @@ class BookView(msgspec.Struct, kw_only=True):
     """Tick sizes by instrument."""
     lot_sizes: dict[str, Decimal] = {}
     currency: str = ""
-    money: Money = "unknown"
+    stated_money: Money = "unknown"
+    """The kind of money according to the book's settings."""
+    has_other_executor: bool = False
+    """Whether an executor other than the simulated exchange has accepted one of its orders."""
     accounts: tuple[str, ...] = ()
     """Venues at which the book names an account."""
     reporting: tuple[str, ...] = ()
@@ -143,7 +146,7 @@ class BookView(msgspec.Struct, kw_only=True):
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
-            self.money, self.currency = kind_of_money(settings.accounts.values()), settings.currency
+            self.stated_money, self.currency = kind_of_money(settings.accounts.values()), settings.currency
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.lot_sizes = {each.id: each.lot_size for each in settings.instruments}
@@ -155,6 +158,18 @@ class BookView(msgspec.Struct, kw_only=True):
                 self.projection.mark = Mark(event.observed_at, settings.cash, Decimal(0), event.seq)
         if event.seq == 1:
             self.begun_at = event.observed_at
+
+    def take_acceptance(self, event: OrderAccepted) -> None:
+        """Note who has accepted an order. The simulated exchange derives its id from the order's."""
+        self.has_other_executor |= event.id != derived_id(event.order, "exchange", 0)
+
+    @property
+    def money(self) -> Money:
+        """Return the kind of money at stake.
+
+        Anybody's executor may take the orders of a book without accounts. Such a book is then no longer `paper`.
+        """
+        return "unknown" if self.stated_money == "paper" and self.has_other_executor else self.stated_money
 
     def venue_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
         """Yield a message for each reason why the book's orders are not executed at `now`, such as a silent executor.

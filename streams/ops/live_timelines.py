@@ -24,6 +24,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import OrderAccepted
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired, SoftwareChanged
 from quorum.schemas.events.operations import (
     AlertRaised,
@@ -163,6 +164,9 @@ class Follower(ABC):
             self.timelines[book] = Timeline(book_of(first.settings), self._new_shelf())
             self.timelines[book].first_seq = self._skipped.get(book, 0) + 1
         timeline = self.timelines[book]
+        for event in events:
+            if type(event) is OrderAccepted:
+                self.overview.books[book].take_acceptance(event)
         add_events(timeline, self._pending.pop(book))
         timeline.last_seq = min(self._journaled[book], self._processed[book])
         timeline.locked = self.overview.books[book].locked

@@ -33,7 +33,7 @@ from quorum.schemas.events.decisions import (
     NewsFlagged,
     NewsVetted,
 )
-from quorum.schemas.events.execution import OrderAnswer, OrderRejected, OrderRequested
+from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import (
     AlertRaised,
@@ -205,6 +205,8 @@ class Overview:
         view.answered_at = max(view.answered_at, event.observed_at)
         if isinstance(event, OrderRejected):
             view.rejected = event
+        elif isinstance(event, OrderAccepted):
+            view.take_acceptance(event)
         if copied := self._copies.pop((view.book, event.order), None):
             self.on_order_requested(view, copied)
         if (view.book, "order", event.order) not in self._known:

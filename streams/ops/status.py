@@ -75,8 +75,10 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The kind of money at stake.
 
     `real`: a real account. `paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`:
-    your own executor.
+    your own executor, which may trade real money.
     """
+    money_text: str
+    """The same in words and with the venues, such as "paper" or "REAL MONEY at kraken"."""
     venues: tuple[str, ...]
     """The venues at which the book has an account; empty for paper trading."""
     currency: str
@@ -101,11 +103,6 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Instruments that the strategy leaves alone because of a manual trade; at most 20."""
     locked: tuple[str, ...]
     """Flat instruments in which a side waits for a new signal, or for the command `unlock`; at most 20."""
-
-    @property
-    def money_text(self) -> str:
-        """What the book trades, such as "on paper" or "REAL MONEY at kraken"."""
-        return MONEY_WORDS[self.money] + (f" at {', '.join(self.venues)}" if self.venues else "")
 
     @property
     def equity_text(self) -> str:
@@ -149,6 +146,7 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
         is_alarming=state in OUT_OF_ORDER or bool(stale or blocked),
         reason="; ".join(filter(None, remarks)),
         money=view.money,
+        money_text=MONEY_WORDS[view.money] + (f" at {', '.join(view.accounts)}" if view.accounts else ""),
         venues=view.accounts,
         currency=view.currency,
         equity=mark.equity if mark else None,
@@ -202,7 +200,7 @@ def _stop_kept(view: BookView, stops: Sequence[WorkingOrder], quantity: Decimal,
     if view.money == "paper":
         return "simulated"
     venue = venue_of(stops[0].order.instrument)
-    if venue in view.accounts and venue not in view.reporting:
+    if view.has_settings and venue not in view.reporting:
         return "own"
     if stops[0].resting is None:
         return "unconfirmed"

@@ -73,6 +73,13 @@ def press(within: Page | Locator, name: str) -> None:
     button.press("Enter")
 
 
+def let_commands_wait(page: Page, wait_s: float) -> None:
+    page.route(
+        "**/commands",
+        lambda route: route.continue_(post_data={**(route.request.post_data_json or {}), "wait_s": wait_s}),
+    )
+
+
 def assert_accessible(page: Page) -> None:
     """Check the page with axe, also far from the viewport: dark on a phone, then light on a desktop."""
     page.locator(".part > *").evaluate_all("all => all.forEach((each) => each.style.contentVisibility = 'visible')")

@@ -242,7 +242,7 @@ def test_shows_real_money_and_an_executor_that_is_missing_or_cut_off() -> None:
     overview.apply(event(BookChanged, 1, settings='{"accounts": {"binance": {}}}'))
     overview.apply(processed(20))
     overview.at_end_of_journal({"b": 20}, NOW)
-    assert "b trades REAL MONEY at binance" in shown(overview)
+    assert "b: REAL MONEY at binance" in shown(overview)
     assert "no executor reports from binance" in shown(overview)
     for minute, problem, state in ((19, "", "no venue"), (20, "", "running"), (20, "timed out", "no venue")):
         overview.apply(event(ExecutorReported, minute, venue="binance", problem=problem))
@@ -253,7 +253,7 @@ def test_shows_real_money_and_an_executor_that_is_missing_or_cut_off() -> None:
 def test_a_testnet_has_play_money() -> None:
     overview = Overview()
     overview.apply(event(BookChanged, 1, settings='{"accounts": {"bybit": {"testnet": true}}}'))
-    assert "b trades play money at bybit" in shown(overview)
+    assert "b: testnet at bybit" in shown(overview)
     assert books(overview)[0]["money"] == "play"
 
 

@@ -320,7 +320,7 @@ def test_each_fill_is_told_once_with_its_reason_across_restarts(phone: Phone, ap
     assert f"at {sell.price}. Now flat, realized \u2212{loss:,.2f}, fee {sell.fee:.2f} USD. Why: stop " in second
 
 
-@pytest.mark.parametrize(("testnet", "money"), [(False, "REAL MONEY"), (True, "Play money")])
+@pytest.mark.parametrize(("testnet", "money"), [(False, "REAL MONEY"), (True, "Testnet")])
 def test_a_fill_at_a_venue_says_whose_money_it_was(testnet: bool, money: str) -> None:
     book = load_book(EXAMPLES / "venue" / "book.yaml")
     book = replace(book, accounts={"sim": replace(book.accounts["sim"], testnet=testnet)})
@@ -416,7 +416,7 @@ def test_a_paired_phone_follows_and_commands_a_paper_book(api: BotApi, tmp_path:
         api.push(**pause)
         api.expect(REPEATED)
         api.write("/status")
-        api.expect(", on paper")
+        api.expect(", paper")
         api.write("/kill")
         api.press(api.expect("Kill live?"), "Kill")
         api.expect("KillSwitchPulled")

@@ -267,7 +267,7 @@ def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixtur
         sources.follower = follower
         Terminal().show(sources)
     out = capsys.readouterr().out
-    assert out.count("Canceling") == out.count(f"Canceling the entry in {BTC}: paused") == out.count("on paper") == 1
+    assert out.count("Canceling") == out.count(f"Canceling the entry in {BTC}: paused") == out.count("  paper  ") == 1
 
 
 def test_status_has_the_equity_before_the_first_mark(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,17 @@ from quorum.streams.ops.changes import request_changes
 from tests.agents.builders import make_book
 from tests.agents.scenarios.test_lessons import LEARN
 from tests.api.serving import Server, serving
-from tests.browser.browsing import DEFUSED, HOSTILE, MARKUP, assert_accessible, card, press, tile, visit
+from tests.browser.browsing import (
+    DEFUSED,
+    HOSTILE,
+    MARKUP,
+    assert_accessible,
+    card,
+    let_commands_wait,
+    press,
+    tile,
+    visit,
+)
 from tests.browser.conftest import browser, complaints, tab
 from tests.browser.live import BOOK, request_trade, send, tick, tweet
 from tests.integration.served import serving_live
@@ -44,13 +54,6 @@ def page(tab: Page, server: Server) -> Iterator[Page]:
         let_commands_wait(tab, PATIENCE_S)
         server.log_in(tab)
         yield tab
-
-
-def let_commands_wait(page: Page, wait_s: float) -> None:
-    page.route(
-        "**/commands",
-        lambda route: route.continue_(post_data={**(route.request.post_data_json or {}), "wait_s": wait_s}),
-    )
 
 
 def answer(page: Page, command: str, reason: str, outcome: str = "Done.") -> None:

@@ -63,7 +63,9 @@ async def get_account(book: BookId, sources: Served, timeline: Opened) -> Json:
     health = health_of(sources, sources.find(book))
     if health is None:
         return Json(account_of(timeline, book, "finished", None))
-    return Json(replace(account_of(timeline, book, health.state, health.now), positions_known=health.positions_known))
+    account = account_of(timeline, book, health.state, health.now)
+    may_be_real = health.money in ("real", "unknown")
+    return Json(replace(account, real_money=may_be_real, positions_known=health.positions_known))
 
 
 @router.get("/candles", **returns(Candles))

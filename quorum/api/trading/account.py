@@ -52,7 +52,6 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
         book=id,
         at=state.at,
         status=status,
-        real_money=book.has_real_money and now is not None,
         currency=state.currency,
         cash=state.cash,
         equity=state.equity,

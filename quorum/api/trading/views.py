@@ -114,6 +114,6 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     venue_orders: list[VenueOrder]
     open_orders: list[Order]
     real_money: bool = False
-    """Whether this is a live book that names an account at a venue."""
+    """Whether this is a live book with a real account, or with an executor of your own, which may have one."""
     positions_known: bool = True
     """False if the positions shown are not the desk's, as after a loss of `portfolio`. Equity is then wrong too."""

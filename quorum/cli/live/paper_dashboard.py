@@ -18,7 +18,7 @@ from rich.text import Text
 
 from quorum.api.routes.overview import health_of
 from quorum.api.served_books import Sources
-from quorum.cli.live.status_table import signed, style_of
+from quorum.cli.live.status_table import money_style, signed, style_of
 from quorum.cli.printing import say
 from quorum.display.console import Console
 from quorum.display.formats import moment
@@ -139,7 +139,7 @@ def _heading(status: BookStatus) -> Iterator[Text]:
         (f"{moment(status.now)} UTC  ", "dim"),
         (f"{status.book}  ", "bold"),
         (status.state, style_of(status)),
-        (f"  {status.money_text}", "bold yellow" if status.venues else ""),
+        (f"  {status.money_text}", money_style(status)),
     )
     yield Text(status.equity_text)
     if status.reason:

@@ -27,8 +27,8 @@ def status(
     no process runs the book, and `behind` that its inputs are processed late or not at all. `no venue` means that the
     executor, which places or simulates the orders, is missing or disconnected.
 
-    A book's money is `paper` (simulated), `play` (a testnet or a broker's paper account), `REAL`, or `unknown` (your
-    own executor). Equity is valued at the latest prices, and today's PnL counts from midnight UTC.
+    A book's money is `paper` (simulated), `testnet` (a venue's demo account), `REAL MONEY`, or `possibly REAL MONEY`
+    (your own executor). Equity is valued at the latest prices, and today's PnL counts from midnight UTC.
 
     The command reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set. Otherwise it shows the books of
     `quorum paper`, and those on a local Kafka broker. It changes nothing, but warns of topic settings that can lose

@@ -11,6 +11,7 @@ from rich.text import Text
 
 from quorum.display.formats import moment
 from quorum.display.output import printable
+from quorum.reports.state import MONEY_WORDS
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
@@ -37,11 +38,11 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
         return Text(
             "No book is running. Start one with `quorum paper` or `quorum live`, or check QUORUM_KAFKA_NAMESPACE."
         )
-    table, below = _table(COLUMNS, wrapping="book"), list[RenderableType]()
+    table, below = _table(COLUMNS, "book", "money"), list[RenderableType]()
     for view in views:
         status = status_of(view, now)
         table.add_row(*_row(status), str(view.working_orders))
-        if details := [*_positions(status), *_notes(overview, view, status)]:
+        if details := [*_positions(status, has_settings=view.has_settings), *_notes(overview, view, status)]:
             below += Text(), *details
     return Group(Text(f"{_time(now)} UTC"), table, *below)
 
@@ -52,17 +53,22 @@ def style_of(status: BookStatus) -> str:
     return "bold red" if status.is_alarming else calm.get(status.state, "bold red")
 
 
+def money_style(status: BookStatus) -> str:
+    """Return the style of the words for a book's kind of money."""
+    return "" if status.money in ("paper", "play") else "bold yellow"
+
+
 def signed(amount: Decimal | None) -> Text:
     """Format a profit or a loss."""
     return Text("-" if amount is None else f"{amount:+,.2f}", style="red" if amount and amount < 0 else "")
 
 
-def _table(columns: Sequence[str], wrapping: str) -> Table:
-    """Return a table in which one column wraps. A truncated number would look like a different one."""
+def _table(columns: Sequence[str], *wrapping: str) -> Table:
+    """Return a table in which only some columns wrap. A truncated number would look like a different one."""
     table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False)
     for column in columns:
         table.add_column(
-            column, justify="right" if column in RIGHT else "left", no_wrap=column != wrapping, overflow="fold"
+            column, justify="right" if column in RIGHT else "left", no_wrap=column not in wrapping, overflow="fold"
         )
     return table
 
@@ -71,20 +77,20 @@ def _row(status: BookStatus) -> list[Text]:
     return [
         Text(printable(status.book), style="bold"),
         Text(status.state, style=style_of(status)),
-        Text("REAL", style="bold yellow") if status.money == "real" else Text(status.money),
+        Text(MONEY_WORDS[status.money], style=money_style(status)),
         Text("-" if status.equity is None else f"{status.equity:,.2f}"),
         signed(status.pnl_today),
         Text(age_text(status.now - status.priced_at) if status.priced_at else "-", style="red" if status.stale else ""),
     ]
 
 
-def _positions(status: BookStatus) -> Iterator[RenderableType]:
+def _positions(status: BookStatus, *, has_settings: bool) -> Iterator[RenderableType]:
     name = printable(status.book)
-    if status.venues:
-        own = ", through your own executor" if status.money == "unknown" else ""
-        yield Text(printable(f"{name} trades {status.money_text}{own}"), style="bold yellow")
+    if status.money != "paper":
+        own = ", through your own executor" if status.money == "unknown" and has_settings else ""
+        yield Text(printable(f"{name}: {status.money_text}{own}"), style=money_style(status))
     if status.holdings:
-        table = _table(("instrument", "quantity", "price", "age", "open PnL", "protection"), wrapping="protection")
+        table = _table(("instrument", "quantity", "price", "age", "open PnL", "protection"), "protection")
         for held in status.holdings:
             price = "-" if held.price is None else f"{held.price:,.8g}"
             age = age_text(status.now - held.priced_at) if held.priced_at else "-"

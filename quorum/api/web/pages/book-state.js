@@ -4,6 +4,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, current, go } from "../lib/route.js";
 import { badge, button, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
+import { commandButton } from "../parts/command.js";
 import { whyLink } from "../parts/events.js";
 import { vote } from "../parts/evidence.js";
 
@@ -19,8 +20,9 @@ export function positionsCard({ instruments, orders, cash, changed_limits }, lis
     .sort((a, b) => Math.abs(b.unrealised_pnl) - Math.abs(a.unrealised_pnl));
   const isAll = current().held === "all";
   const changed = Object.entries(changed_limits).map(([limit, value]) => `${limit} ${value}`).join(", ");
+  const isNow = Boolean(health) && current().seq === undefined;
   return card(["Positions and orders", caption("Cash ", format.fixed(cash))],
-    listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument), none)),
+    listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument), none, isNow)),
     others.length > 0 && h("div.others", table("Other positions", isAll ? others : others.slice(0, MAX_OTHERS), {
       "Also held": ({ instrument }) => button(name(instrument), () => go({ instrument })),
       Quantity: (held) => format.exact(held.quantity),
@@ -32,7 +34,15 @@ export function positionsCard({ instruments, orders, cash, changed_limits }, lis
   );
 }
 
-function position(held, orders, none) {
+function closeButton({ instrument, quantity, price, unrealised_pnl }) {
+  const subject = () => [
+    h("p.trade", side(quantity > 0 ? "long" : "short"), ` ${format.exact(quantity.replace("-", ""))} `, name(instrument)),
+    facts({ "Last price": format.price(price), "Unrealized PnL": gain(unrealised_pnl) }),
+  ];
+  return commandButton("close", current().book, instrument, subject, { quantity });
+}
+
+function position(held, orders, none, isNow) {
   const isOpen = Number(held.quantity) !== 0;
   const size = whyLink(held.position_event, format.exact(held.quantity.replace("-", "")));
   return h("div.group", { key: held.instrument },
@@ -63,6 +73,7 @@ function position(held, orders, none) {
       ],
       Price: ({ order, level }) => (order.order_type === "market" ? "market" : format.price(level)),
     }),
+    isOpen && isNow && h("div.controls", closeButton(held)),
   );
 }
 

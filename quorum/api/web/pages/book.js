@@ -4,11 +4,11 @@ import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
-import { badge, button, caption, card, caveats, empty, heading, name, part, prose, select } from "../parts/basics.js";
+import { button, caption, card, caveats, empty, heading, moneyBadge, name, part, prose, select } from "../parts/basics.js";
 import { eventList } from "../parts/events.js";
-import { server } from "../parts/frame.js";
+import { moneyOf, server } from "../parts/frame.js";
 import {
-  bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, lockNotes, moneyBadge, statusBadge,
+  bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, lockNotes, statusBadge,
 } from "../parts/glance.js";
 import { resultCards, resultTiles } from "../parts/results.js";
 import { tradingCards } from "./book-chart.js";
@@ -42,7 +42,7 @@ export async function bookPage(route) {
     reading.then((found) => tradingCards(route, found, isPast)),
   ]);
   const { state } = moment;
-  const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.state)] : badge("run");
+  const badges = [moneyBadge(health ?? moneyOf(book)), health && statusBadge(health.state)];
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
   const isListed = (id) => isFew || id === instrument;

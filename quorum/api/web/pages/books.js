@@ -4,9 +4,9 @@ import { bookName } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, current, url } from "../lib/route.js";
-import { alarm, badge, button, caption, card, empty, field, gain, heading, name, prose, side } from "../parts/basics.js";
-import { checkServer, server } from "../parts/frame.js";
-import { figures, haltButtons, haltNote, healthAlarm, moneyBadge, statusBadge } from "../parts/glance.js";
+import { alarm, badge, button, caption, card, empty, field, gain, heading, moneyBadge, name, prose, side } from "../parts/basics.js";
+import { BACKTEST, checkServer, server } from "../parts/frame.js";
+import { figures, haltButtons, haltNote, healthAlarm, statusBadge } from "../parts/glance.js";
 import { equityCard, overlayOf, runsIn, settingsTable } from "../parts/overlay.js";
 import { dataTable } from "../parts/table.js";
 
@@ -32,6 +32,7 @@ export async function booksPage(route) {
     ),
     live.filter(isFound).map(liveBook),
     runs.length > 0 && h("section.card", { key: "runs", "aria-label": "Runs" },
+      live.length > 0 && h("h2", "Finished runs", moneyBadge(BACKTEST)),
       dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: columns(chosen), sort: "-Made", controls })),
     chosen.length > 0 && (await overlayOf(chosen).then(drawn, (error) => alarm(prose(error.message)))),
     studies.length > 0 && card("Sweeps, experiments and arenas", h("ul.items", studies.map(studyItem))),
@@ -59,8 +60,7 @@ function liveBook({ id, state, health }) {
   ]);
   const waiting = state.confirmations.length;
   const inbox = waiting > 0 && h("a.badge.warn", { href: "#/inbox" }, `${format.plural(waiting, "trade")} to confirm`);
-  const real = moneyBadge(health);
-  return bookCard(id, [badge("live", "info"), real, statusBadge(health.state), inbox], held, haltButtons(id, health),
+  return bookCard(id, [moneyBadge(health), statusBadge(health.state), inbox], held, haltButtons(id, health),
     healthAlarm(health), haltNote(id, state), figures(id, state, health),
   );
 }

@@ -5,13 +5,13 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
 import {
-  badge, button, caption, card, caveats, empty, facts, folded, gist, heading, name, prose, side, time,
+  badge, button, caption, card, caveats, empty, facts, folded, gist, heading, moneyBadge, name, prose, side, time,
 } from "../parts/basics.js";
 import { commandButton } from "../parts/command.js";
 import { whyLink } from "../parts/events.js";
 import { evidence, levels } from "../parts/evidence.js";
-import { server } from "../parts/frame.js";
-import { bookChoices, bookPicker, healthAlarm, moneyBadge } from "../parts/glance.js";
+import { moneyOf, server } from "../parts/frame.js";
+import { bookChoices, bookPicker, healthAlarm } from "../parts/glance.js";
 
 const LISTED = 10;
 const MAX_AGE_MS = 1000;
@@ -48,11 +48,13 @@ export async function inboxPage({ book, all }) {
   ];
 }
 
+const named = (book) => [name(bookName(book)), " ", moneyBadge(moneyOf(book))];
+
 function decision({ book, event }, commands, target, subject) {
   return h("li.decision", { key: `${book} ${event.id}` },
     h("div.group",
       subject(),
-      caption(name(bookName(book)), " · expires ", time(event.expires_at), " · ", whyLink(event, "Why?", book)),
+      caption(named(book), " · expires ", time(event.expires_at), " · ", whyLink(event, "Why?", book)),
     ),
     isLive(book) && h("div.controls", commands.map((command) => commandButton(command, book, target, subject))),
   );
@@ -64,7 +66,7 @@ function trade(item) {
   const isNew = live && live.health.now - event.observed_at < NEW_NS; // it may have just taken another's place
   return decision(item, ["decline", "confirm"], event.id, () => [
     h("p.trade", side(event.side), ` ${format.exact(event.quantity)} `, name(event.instrument),
-      ` for about ${format.fixed(event.notional)} `, live?.state.currency, " ", live && moneyBadge(live.health)),
+      ` for about ${format.fixed(event.notional)} `, live?.state.currency),
     event.closes && h("p", `This ${event.target === "flat" ? "" : "first "}closes the position of ${event.closes}.`),
     event.request && h("p", badge("manual", "warn"), " A person or a program asked for this trade, not the strategy."),
     subject && facts(levels(subject.event)),
@@ -90,7 +92,7 @@ const kindOf = ({ book, event, sentence }) => (SEVERITY_TONES[event.severity] ? 
 function alertItem([newest, ...alike]) {
   const lines = ({ book, event, sentence }) => [
     h("p", badge(event.severity ?? "failure", SEVERITY_TONES[event.severity] ?? "bad"), " ", prose(sentence)),
-    caption(time(event.observed_at), book && [" · ", name(bookName(book)), event.seq > 0 && [" · ", whyLink(event, "Why?", book)]]),
+    caption(time(event.observed_at), book && [" · ", named(book), event.seq > 0 && [" · ", whyLink(event, "Why?", book)]]),
   ];
   return h("li", { key: (alike.at(-1) ?? newest).event.id },
     lines(newest), alike.length > 0 && folded(`${alike.length} more like this`, alike.map(lines)));
@@ -101,7 +103,7 @@ function coverage({ book, instrument, events, start, covered_pct, gaps, longest_
   return h("li.group", { key: `${book} ${instrument}` },
     h("div.bar", h("h3", name(instrument)), format.percent(Math.floor(covered_pct * 100) / 100)),
     h("progress", { max: 100, value: covered_pct, "aria-label": "Time with data" }),
-    caption(name(bookName(book)), ` · ${format.plural(events, "price")} since `, time(start)),
+    caption(named(book), ` · ${format.plural(events, "price")} since `, time(start)),
     gaps > 0 && folded(format.plural(gaps, "gap"), longest_gaps.map(gap)),
   );
 }

@@ -6,6 +6,8 @@ import * as format from "../lib/format.js";
 /** Mark text from outside, so that a right-to-left name cannot reorder the figures next to it. */
 export const name = (text) => h("bdi", text);
 export const badge = (text, tone) => h("span.badge", { class: tone }, text);
+/** Say what is at stake, from a book's health or `moneyOf`. Each kind has its own words, sign and frame. */
+export const moneyBadge = ({ money, money_text }) => h("span.badge.money", { class: money }, money_text);
 export const empty = (...text) => h("p.empty", text);
 export const alarm = (...text) => h("p.alarm", { role: "alert" }, text);
 export const caption = (...text) => h("p.caption", text);

@@ -5,14 +5,21 @@ import { apiUrl, bookName, bookPath, post } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { refresh } from "../lib/route.js";
-import { alarm, button, caption, field, name } from "./basics.js";
+import { alarm, button, caption, field, moneyBadge, name } from "./basics.js";
 import { whyUrl } from "./events.js";
-import { checkServer, may, server } from "./frame.js";
+import { checkServer, may, moneyOf, server } from "./frame.js";
 
 const COMMANDS = {
   pause: ["Pause", "The book takes no new risk from now on. Open positions stay, and exits and stops still work."],
   resume: ["Resume", "The book may trade again. Its breakers are reset, and drawdown and daily loss count from here."],
   kill: ["Kill", "The book cancels every order, closes every position at the market, and opens nothing until resumed."],
+  close: [
+    "Close this position of",
+    "The whole position is closed at the market, and its orders are canceled. The strategy keeps running, and may enter " +
+      "again on its next new signal: a rule when its signal changes, models at their next vote, which may be seconds " +
+      "away. To stay flat, pause the book first.",
+    "Close position",
+  ],
   unlock: ["Unlock this instrument of", "The strategy may enter at once, without a new signal."],
   confirm: ["Confirm this trade of", "Risk checks the trade again at the current price before the order is sent."],
   decline: ["Decline this trade of", "No order is sent."],
@@ -22,28 +29,34 @@ const COMMANDS = {
   dismiss: ["Dismiss this lesson of", "It refuses nothing, and is not proposed again for a while."],
 };
 
-/** Build a command's button, if the user may give it. `subject()` shows the trade or text with the id `target`. */
-export function commandButton(command, book, target, subject) {
-  const options = { key: `${command} ${book} ${target}`, class: command === "kill" && "danger" };
-  return may("operate") && button(`${format.words(command)}…`, () => ask(command, book, target, subject), options);
+const labelOf = (command) => COMMANDS[command][2] ?? format.words(command);
+const toneOf = (command) => ["kill", "close"].includes(command) && "danger";
+
+/**
+ * Build a command's button, if the user may give it. `subject()` shows the trade, text or position that `target` names.
+ * `terms` are further fields of the request.
+ */
+export function commandButton(command, book, target, subject, terms) {
+  const options = { key: `${command} ${book} ${target}`, class: toneOf(command) };
+  return may("operate") && button(`${labelOf(command)}…`, () => ask(command, book, target, subject, terms), options);
 }
 
-function ask(command, book, target, subject) {
-  const [title, effect] = COMMANDS[command];
+function ask(command, book, target, subject, terms) {
+  const [[title, effect], money] = [COMMANDS[command], moneyOf(book)];
   const headers = { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
   const reason = h("input", { required: true, pattern: ".*\\S.*", maxlength: 1000, autofocus: true });
-  const send = h("button.primary", { class: command === "kill" && "danger" }, format.words(command));
+  const send = h("button.primary", { class: toneOf(command) }, labelOf(command));
   const close = button("Cancel", () => dialog.close());
   const outcome = h("div.outcome", { role: "status" });
 
   async function onsubmit(event) {
     event.preventDefault();
     reason.readOnly = send.disabled = true; // the server recognises a retry only if the reason is the same
-    patch(close, "Close");
+    patch(close, command === "close" ? "Back" : "Close");
     patch(outcome, caption("Waiting for the book. Closing this window does not take the command back."));
     let isDone = false;
     try {
-      const body = { command, target, reason: reason.value };
+      const body = { command, target, ...terms, reason: reason.value };
       const receipt = await post(apiUrl(bookPath(book, "commands")), body, headers);
       isDone = receipt.status === "done";
       const effects = h("a", { href: whyUrl(receipt, book), onclick: () => dialog.close() }, "See what came of it");
@@ -70,9 +83,9 @@ function ask(command, book, target, subject) {
     if (document.activeElement === document.body) document.querySelector("h1").focus(); // its button is gone
   }
 
-  const dialog = h("dialog", { "aria-label": `${title} ${bookName(book)}`, onclose },
+  const dialog = h("dialog", { "aria-label": `${title} ${bookName(book)} (${money.money_text})`, onclose },
     h("form.stack", { onsubmit },
-      h("h2", title, " ", name(bookName(book)), "?"),
+      h("h2", title, " ", name(bookName(book)), "?", moneyBadge(money)),
       subject && h("div.subject", subject()),
       h("p", effect),
       field(`Reason, recorded in the log under ${server.me.operator}`, reason),

@@ -7,11 +7,20 @@ import { current, url } from "../lib/route.js";
 import { badge, button, name } from "./basics.js";
 
 const PATIENCE_MS = 8000;
+export const BACKTEST = { money: "backtest", money_text: "backtest" };
+const RECORD = { money: "backtest", money_text: "recorded log" }; // of a failed backtest, or exported from a live book
+const UNKNOWN = { money: "unknown", money_text: "possibly REAL MONEY" };
 let answeredAt = Date.now();
 
 /** Who is logged in and which books there are, as of the last check. */
 export const server = { me: null, live: [], runs: [], isLost: false };
 export const may = (scope) => server.me.scopes.includes(scope);
+
+/** Return what is at stake in a book. A live book's words are the server's, and so those of the terminal. */
+export function moneyOf(book) {
+  if (isLive(book)) return server.live.find(({ id }) => id === book)?.health ?? UNKNOWN;
+  return server.runs.find(({ id }) => id === book)?.summary === null ? RECORD : BACKTEST;
+}
 
 /** Ask the server for its books, and show or clear the banner. Return whether a lost server is back. */
 export async function checkServer() {
@@ -64,7 +73,7 @@ export function showFrame() {
     server.me && [name(server.me.name), !may("operate") && badge("read only"), button("Log out", logOut)],
   );
   const title = document.querySelector("h1")?.firstChild.textContent;
-  const parts = [server.isLost && "Offline", waiting && `${waiting} waiting`, title, "Quorum"];
+  const parts = [server.isLost && "Offline", waiting && `${waiting} waiting`, book && moneyOf(book).money_text, title, "Quorum"];
   document.title = parts.filter(Boolean).join(" · ");
 }
 

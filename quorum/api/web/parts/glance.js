@@ -7,14 +7,9 @@ import { current, url } from "../lib/route.js";
 import { alarm, badge, gain, gauge, name, select, tile, tiles } from "./basics.js";
 import { commandButton } from "./command.js";
 import { whyLink } from "./events.js";
+import { moneyOf } from "./frame.js";
 
 const TONES = { running: "good", paused: "warn", retired: "plain", "market closed": "plain" };
-const MONEY = {
-  paper: ["paper"],
-  play: ["play money"],
-  real: ["real money", "warn"],
-  unknown: ["own executor: possibly real money", "warn"],
-};
 const OUT_OF_DATE = {
   "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. See quorum status.",
   behind: "The desk is behind its journal, so these figures are out of date.",
@@ -24,15 +19,13 @@ const OUT_OF_DATE = {
 
 export const statusBadge = (status) => badge(status, TONES[status] ?? "bad");
 
-export const bookChoices = (books) => books.map(({ id }) => [id, bookName(id) + (isLive(id) ? " (live)" : "")]);
+export const bookChoices = (books) => books.map(({ id }) => [id, bookName(id) + (isLive(id) ? ` (${moneyOf(id).money_text})` : "")]);
 
 /** Build the list that shows the same page for another book. */
 export function bookPicker(label, choices) {
   const { page, book } = current();
   return select(label, choices, book, (chosen) => location.assign(url({ page, book: chosen })));
 }
-
-export const moneyBadge = (health) => badge(...MONEY[health.money]);
 
 /** All three are always shown, so that a change of state never moves one under the pointer. */
 export function haltButtons(book, health) {

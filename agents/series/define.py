@@ -468,6 +468,12 @@ def seconds_of(timeframe: str) -> int:
     return int(found[1]) * _SECONDS[found[2]]
 
 
+def timeframe_of(seconds: int) -> str:
+    """Return a length in seconds as a timeframe such as `"15m"`, in the largest unit that divides it."""
+    unit = next(name for name, size in reversed(_SECONDS.items()) if seconds % size == 0)
+    return f"{seconds // _SECONDS[unit]}{unit}"
+
+
 @indicator
 def _add(bar: Bar, last: float, left: float, right: float) -> float:
     return left + right

@@ -5,7 +5,7 @@ A node remembers a fixed number of floats per instrument, so the state of a grap
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from hashlib import blake2b
 from math import isfinite, nan
 from typing import Any, Literal, NamedTuple
@@ -69,53 +69,6 @@ class Node(NamedTuple):
     def is_users(self) -> bool:
         """Whether its function comes from a strategy file."""
         return bool(self.function) and not self.function.__module__.startswith("quorum.agents.")
-
-
-def settings_of(value: object, path: str = "") -> dict[str, float]:
-    """Return the numeric parameters of a rule or an indicator and of those nested in it, by dotted path.
-
-    An example is `{"buy": 30.0, "strength.period": 14}`. `path` is a prefix for the keys.
-    """
-    if isinstance(value, int | float):
-        return {path: value}
-    parts = arguments_of(value, path)
-    return {name: number for inner, part in parts if inner for name, number in settings_of(part, inner).items()}
-
-
-def with_settings(series: Series, settings: Mapping[str, float]) -> Series:
-    """Return a series with some of its numbers changed. Raises ValueError if it has no setting of some name."""
-    known = settings_of(series)
-    for name in settings:
-        if name not in known:
-            raise ValueError(f"`with` sets {name}, but the settings are: {', '.join(known) or 'none'}")
-    changed: Series = _changed(series, "", settings)
-    return changed
-
-
-def arguments_of(value: object, path: str) -> list[tuple[str, Any]]:
-    """Return the direct arguments of a series as (dotted path below `path`, value); nothing for any other value.
-
-    The path is empty for an argument that a book's settings cannot change.
-    """
-    if not isinstance(value, Series):
-        return []
-    if value.definition == "score":
-        return list(zip(("", *(f"{path}.{name}" for name in value.arguments[0])), value.arguments, strict=True))
-    if isinstance(value.definition, str):
-        return [(path if isinstance(part, Series) else "", part) for part in value.arguments]
-    names = value.definition.parameters
-    return [(f"{path}.{name}".removeprefix("."), part) for name, part in zip(names, value.arguments, strict=True)]
-
-
-def _changed(value: Any, path: str, settings: Mapping[str, float]) -> Any:
-    if isinstance(value, Series):
-        return Series(
-            value.definition, tuple(_changed(part, inner, settings) for inner, part in arguments_of(value, path))
-        )
-    if path not in settings:
-        return value
-    number = float(settings[path])
-    return int(number) if isinstance(value, int) and number.is_integer() else number
 
 
 def is_record(value: object) -> bool:

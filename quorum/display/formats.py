@@ -115,10 +115,13 @@ def measured(value: float | None, unit: Unit) -> str:
 def short_labels(places: Collection[str]) -> list[str]:
     """Return a short label for each path of a setting, such as "order pct" for `risk.order_pct`.
 
-    A label has as many of the path's last parts as it takes to tell it from the others.
+    A label has as many of the path's last parts as it takes to tell it from the others. A rule's parameter keeps its
+    whole name, such as "strength period".
     """
 
     def tail(place: str, steps: int) -> str:
+        own = place.removeprefix("strategy.with.")
+        steps = steps if own == place else max(steps, own.count(".") + 1)
         return " ".join(place.split(".")[-steps:]).replace("_", " ")
 
     def label(place: str) -> str:

@@ -14,8 +14,7 @@ from typing import Any, Literal, get_args
 import msgspec
 from msgspec import inspect
 
-from quorum.agents.series.define import Definition, Series
-from quorum.agents.series.graph import arguments_of, settings_of
+from quorum.agents.series.parameters import Setting, settings_in
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
@@ -191,31 +190,26 @@ def _rules(book: Book, files: Mapping[str, Code] | None = None) -> dict[str, str
 def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
     if isinstance(rule, str):
         return RuleOption(name, BUILT_IN_RULES.get(rule, _EXTERNAL), [])
-    about, series = ["A rule of your own."], None
+    about, settings = ["A rule of your own."], []
     if rule.files is None:  # loading a model would run its libraries
         require_trusted(rule)
         defined = live()(rule)
         found = rule_in(rule, defined)
         about = [" ".join(str(each).split()) for each in (defined.get("__doc__"), found.function.__doc__) if each]
-        series = found()
-        values = {**settings_of(series), **values}
-    helps = dict(_parameter_helps(series))
+        settings = settings_in(found())
+    helps = {each.path: _help_of(each) for each in settings}
+    values = {**{each.path: each.value for each in settings}, **values}
     parameters = [SettingOption(PARAMETER + path, "number", x, helps.get(path, "")) for path, x in values.items()]
     return RuleOption(name, " ".join(about), parameters)
 
 
-def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yield the path of each parameter, with what the docstring of its rule or indicator says."""
-    owner = series.definition if isinstance(series, Series) else None
-    for inner, part in arguments_of(series, path):
-        name = inner.rpartition(".")[2]
-        if isinstance(part, Series):
-            yield from _parameter_helps(part, inner)
-        elif isinstance(owner, Definition):
-            said = _said_about(name, owner.function.__doc__ or "", or_summary=bool(path))
-            yield inner, said if said and not path else f"The `{name}` of `{owner.name}`. {said}".strip()
-        else:
-            yield inner, f"The `{name}` of `{inner.rpartition('.')[0]}`."
+def _help_of(setting: Setting) -> str:
+    """Return what the docstring of a setting's rule or indicator says about it."""
+    (parent, _, name), owner = setting.path.rpartition("."), setting.owner
+    if owner is None:
+        return f"The `{name}` of `{parent}`."
+    said = _said_about(name, owner.function.__doc__ or "", or_summary=bool(parent))
+    return said if said and not parent else f"The `{name}` of `{owner.name}`. {said}".strip()
 
 
 def _said_about(name: str, docstring: str, *, or_summary: bool) -> str:

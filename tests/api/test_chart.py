@@ -62,7 +62,7 @@ def test_an_oscillator_has_its_own_pane_and_the_values_that_the_rule_logged(fold
     timeline = replayed(folder, "rsi_reversion")
     chart = drawn(timeline)
     (line,) = chart.lines
-    assert (line.pane, line.guides, chart.notes) == ("rsi(14)", [30, 55], [])
+    assert (line.pane, line.guides, chart.notes) == ("RSI 14", [30, 55], [])
     by_time, answers = dict(zip(chart.candles.time_s, line.values, strict=True)), timeline.of(PositionWanted)
     assert answers[-1].observed_at > chart.shares.splits[0][0] > answers[1].observed_at
     for answer in answers:
@@ -77,7 +77,7 @@ def test_prices_and_averages_are_in_the_shares_of_the_end_of_the_view(folder: Pa
     assert chart.candles.close == pytest.approx([each / 2 for each in CLOSES])
     assert [each.pane for each in chart.lines] == ["", ""]
     for line in chart.lines:
-        period = int(line.name.strip("sma()"))
+        period = int(line.name.removeprefix("SMA "))
         assert line.values[SPLIT + 2] == pytest.approx(np.mean(chart.candles.close[: SPLIT + 3][-period:]))
     assert [each.sentence[:14] for each in chart.markers if each.kind == "split"] == ["Split: 2 for 1"]
     assert chart_of(timeline, BTC, first, first + 49 * NS_PER_DAY, 500).candles.close == CLOSES[:50]
@@ -86,7 +86,7 @@ def test_prices_and_averages_are_in_the_shares_of_the_end_of_the_view(folder: Pa
 def test_zones_begin_where_they_were_confirmed_also_in_a_growing_log(folder: Path) -> None:
     whole = replayed(folder, "smart_money")
     chart = drawn(whole)
-    gaps = [each for each in chart.boxes if each.name.startswith("fair_value_gap") and each.kind == "bullish"]
+    gaps = [each for each in chart.boxes if each.name.startswith("Fair value gap") and each.kind == "bullish"]
     assert gaps
     for gap in gaps:
         n = chart.candles.time_s.index(gap.start_s // 86_400 * 86_400)
@@ -124,9 +124,9 @@ def test_every_rule_of_the_library_is_drawn(folder: Path) -> None:
         chart = drawn(timeline)
         panes[name] = [each.pane for each in chart.lines]
         assert not [each for each in chart.notes if "failed" in each], name
-    assert panes["bollinger_rsi"] == ["", "", "", "rsi(14)"]
-    assert panes["macd_cross"] == ["macd(12, 26, 9)"] * 3
-    assert panes["momentum_rotation"] == ["roc(126)"]
+    assert panes["bollinger_rsi"] == ["", "", "", "RSI 14"]
+    assert panes["macd_cross"] == ["MACD 12 26 9"] * 3
+    assert panes["momentum_rotation"] == ["ROC 126"]
 
 
 def test_the_server_runs_a_rule_only_once_it_is_trusted(folder: Path) -> None:
@@ -137,7 +137,7 @@ def test_the_server_runs_a_rule_only_once_it_is_trusted(folder: Path) -> None:
         assert chart["lines"] == []
         assert "quorum strategy trust" in chart["notes"][0]
         assert quorum("strategy", "trust", folder / "rule.py").code == 0
-        assert [each["pane"] for each in client.get(url).json()["lines"]] == ["roc(3)"]
+        assert [each["pane"] for each in client.get(url).json()["lines"]] == ["ROC 3"]
 
 
 def test_margins_reach_across_a_weekend_which_is_marked_as_closed(tmp_path: Path) -> None:

@@ -211,7 +211,7 @@ def test_trades_sort_filter_export_and_add_up(tab: Page, toy: Server) -> None:
     ] == won
     trades.get_by_text("LONG", exact=True).first.click()
     expect(card(tab, "Trade")).to_contain_text(f"#{won[0][1]} {IDS[1]}")
-    expect(tab.locator("time-chart")).to_contain_text(re.compile(r"ALT/USD.*Volume.*roc\(5\)"))
+    expect(tab.locator("time-chart")).to_contain_text(re.compile(r"ALT/USD.*Volume.*ROC 5"))
     with tab.expect_download() as download:
         press(card(tab, "Instruments"), "Export CSV")
     parts = [float(x["Contribution"]) for x in csv.DictReader(download.value.path().read_text().splitlines())]

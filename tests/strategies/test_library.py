@@ -14,7 +14,8 @@ from quorum import indicators as ta
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.desk import Desk
 from quorum.agents.series.define import Bar, Definition
-from quorum.agents.series.graph import Graph, settings_of, with_settings
+from quorum.agents.series.graph import Graph
+from quorum.agents.series.parameters import settings_of, with_settings
 from quorum.agents.series.streaming import Indicators
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
@@ -93,8 +94,9 @@ def test_the_pictures_show_what_the_indicators_compute() -> None:
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_negative_settings_are_refused(name: str) -> None:
-    for setting in settings_of(EXAMPLES[name], "x").keys() - {"x.over"}:
-        series = with_settings(ta.window(1, EXAMPLES[name]), {f"of{setting[1:]}": -1})
+    whole = ta.window(1, EXAMPLES[name])
+    for setting in settings_of(whole).keys() - {"period", "of.over"}:
+        series = with_settings(whole, {setting: -1})
         with pytest.raises(ValueError, match="must be"):
             Graph(IDS, 60).argument(name, series, 0)
 

@@ -17,7 +17,7 @@ from quorum.agents.common.actions import without_splits
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import Graph
-from quorum.display.formats import span
+from quorum.api.chart.labels import field_label, label_of, wrapped_label
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
 from quorum.reports.timeline.timeline import Timeline
@@ -36,8 +36,8 @@ MAX_ZONES = 150
 """Most zones of one indicator in a chart."""
 LIVE_ROWS, RUN_ROWS = 200, 10_000
 """Number of market events that are evaluated at once. Between them, a live desk goes first."""
-MAX_LABEL = 24
-"""Length of a formula beyond which an indicator goes by the name of its parameter."""
+MAX_LABEL = 36
+"""Length of a label beyond which an indicator goes by the name of its parameter."""
 NEAR_PRICE = 0.3
 """An indicator is drawn with the prices if half of its values are within this share of the close."""
 FIELDS = {
@@ -86,7 +86,7 @@ class Indicators:
             if _follows_from_prices(each, Graph(self._names, bar_s), every_s, timeline):
                 self._drawn[name] = each
             else:
-                self._notes.append(f"`{name}` is not drawn, because it is no number that the prices alone give.")
+                self._notes.append(f"{name} is not drawn, because it is no number that the prices alone give.")
         self._notes += [COLD] if self._drawn and timeline.began_warm else []
         columns = {f"{name} {key}": one for name, each in self._drawn.items() for key, one in each.fields.items()}
         self._playback = Playback(self.book, Parameters({"": ta.close} | columns, every_s))
@@ -136,14 +136,14 @@ class Indicators:
         for name, each in self._drawn.items():
             own, columns = columns[: len(each.fields)], columns[len(each.fields) :]
             if each.is_zone:
-                _add_zones(chart, name, next(iter(each.fields)), *(x[before + 1 : lasts[-1] + 1] for x in (ends, *own)))
+                _add_zones(chart, name, each, *(x[before + 1 : lasts[-1] + 1] for x in (ends, *own)))
                 continue
             is_price = all(map(_may_be_price, each.fields.values())) and _is_near(own[0], close)
             for field, values in zip(each.fields, own, strict=True):
                 is_coarse = chart.interval_s > self._every_s and len(own) == 1 and not is_price
                 ranges = [extremes(pick, values, before, lasts).tolist() for pick in (np.fmin, np.fmax) if is_coarse]
                 shown = (values[lasts] / (unit if is_price else 1)).tolist()
-                label = f"{name} {field}".strip() if is_price else field
+                label = f"{name if is_price else ''} {field_label(field)}".strip()
                 chart.lines.append(Line(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges))
 
 
@@ -163,17 +163,17 @@ def _delisting(applied: ActionApplied) -> ActionTaken:
     return ActionTaken(id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="delisting")
 
 
-def _add_zones(chart: Chart, name: str, field: str, *columns: Floats) -> None:
+def _add_zones(chart: Chart, name: str, drawn: Drawn, *columns: Floats) -> None:
     """Add a box for each run of bars with the same zone, from the bar that confirmed it. A session's edges grow."""
     ends, key, top, bottom = np.nan_to_num(columns)
-    changes = np.diff([key] if name.startswith("session") else [key, top, bottom], prepend=0, append=0).any(axis=0)
+    changes = np.diff([key] if "high" in drawn.fields else [key, top, bottom], prepend=0, append=0).any(axis=0)
     edges = np.flatnonzero(changes)
     runs = np.column_stack([edges[:-1], edges[1:] - 1])[key[edges[:-1]] != 0]
     if len(runs) > MAX_ZONES:
         chart.crowded.append(name)
         return
     for lo, hi in runs:
-        kind = "neutral" if field != "side" else "bullish" if key[lo] > 0 else "bearish"
+        kind = "neutral" if "side" not in drawn.fields else "bullish" if key[lo] > 0 else "bearish"
         high, low = (float(each[hi] / chart.shares.unit) for each in (top, bottom))
         chart.boxes.append(Box(kind, name, int(ends[lo]) - 1, int(ends[hi]) - 1, high, low))
 
@@ -200,7 +200,7 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
     code, features = book.strategy.rule, book.features
     if isinstance(code, str):
         periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
-        return {f"ema({each})": Drawn({"": ta.ema(each)}) for each in periods}, 0
+        return {label_of(ta.ema(each)): Drawn({"": ta.ema(each)}) for each in periods}, 0
     if code.files is not None:
         raise BookError("the file of a model loads its libraries, so the server does not run it")
     require_trusted(code)
@@ -227,8 +227,8 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
         for label, each in _parts(inner, name):
             fields = {key: Series(value.definition, (one, detail)) for key, one in each.fields.items()}
             if not (each.is_zone and kind == "of"):
-                yield f"{label}, {detail if kind == 'of' else span(detail * NS_PER_S)}", each._replace(fields=fields)
-    elif kind in COMBINING and _label(value) != "adjusted_close":
+                yield wrapped_label(label, value), each._replace(fields=fields)
+    elif kind in COMBINING and label_of(value) != label_of(ta.adjusted_close):
         yield from [(name, Drawn({"": value}))] if name and kind != "crosses" else ()
         for part in value.arguments:
             yield from _parts(part, "")
@@ -239,21 +239,8 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
         listed = (FIELDS | ZONES).get(kind, "") if value.definition is getattr(ta, kind, None) else ""
         record = getattr(value.definition, "defaults", {}).get("last")
         fields = {key: getattr(value, key) for key in listed.split() or getattr(record, "_fields", [])}
-        label, is_zone = _label(value), bool(listed) and kind in ZONES
+        label, is_zone = label_of(value), bool(listed) and kind in ZONES
         yield name if name and not is_zone and len(label) > MAX_LABEL else label, Drawn(fields or {"": value}, is_zone)
-
-
-def _label(value: object) -> str:
-    """Write a series as a strategy file would, without the inputs that are its defaults."""
-    if not isinstance(value, Series):
-        return f"{value:g}" if isinstance(value, float) else str(value)
-    if repr(value) == repr(ta.adjusted_close):  # `with_settings` has copied it
-        return "adjusted_close"
-    if isinstance(value.definition, str):
-        return ".".join(map(_label, value.arguments))
-    usual = [_label(each) for each in value.definition.defaults.values() if isinstance(each, Series)]
-    parts = [each for each in map(_label, value.arguments) if each not in (*usual, "None")]
-    return f"{_kind(value).lstrip('_')}({', '.join(parts)})"
 
 
 def _guides(source: str, rule: Definition, name: str, given: Mapping[str, Any]) -> Iterator[float]:

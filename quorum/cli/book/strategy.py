@@ -46,7 +46,7 @@ def list_() -> None:
     """
     from quorum.agents import indicators
     from quorum.agents.series.define import Definition
-    from quorum.agents.series.graph import settings_of
+    from quorum.agents.series.parameters import settings_of
     from quorum.strategies.host.loading import load_file, rule_in
     from quorum.strategies.library import library
 

@@ -9,7 +9,7 @@ from inspect import Parameter, signature
 from typing import Any, Literal
 
 from quorum.agents.series.define import Bar, Definition, Function, Series
-from quorum.agents.series.graph import with_settings
+from quorum.agents.series.parameters import with_settings
 
 PRICES = "open", "high", "low", "close", "volume"
 DATES = Bar._fields[Bar._fields.index("month") :]

@@ -24,7 +24,8 @@ from quorum.agents.series.dates import BarMaker
 from quorum.agents.series.define import Bar, Definition, Position, Series, across
 from quorum.agents.series.define import series as published_series
 from quorum.agents.series.dividends import Reinvested
-from quorum.agents.series.graph import ALL, OWN, Graph, Input, with_settings
+from quorum.agents.series.graph import ALL, OWN, Graph, Input
+from quorum.agents.series.parameters import with_settings
 from quorum.agents.series.streaming import Bars, Indicators
 from quorum.agents.series.warmup import bars_until_warm
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of

@@ -98,8 +98,8 @@ export function tradingChart({ data, view = data.view, period, instruments, trad
   );
 }
 
-const short = (name) => name.replace(/\(.*\)/, "").replaceAll("_", " ");
-const initials = (name) => name.replace("fair value gap", "FVG").replace("order block", "OB").replace("amd", "AMD");
+const short = (name) => name.replace(/ [\d.]+(?= |$)/g, "");
+const initials = (name) => name.replace("Fair value gap", "FVG").replace("Order block", "OB");
 
 function plot(data, shown) {
   const panes = Map.groupBy(shown.shows("indicators") ? data.lines : [], ({ pane }) => pane);
@@ -135,7 +135,7 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
     const prices = () => (isOrder ? `at ${format.price(top)}` : `${short(name)}, ${format.price(bottom)} to ${format.price(top)}`);
     return {
       ...BOXES[kind], from: name || time_s[rowAt(from)] >= from ? from : time_s[rowAt(from) + 1] ?? Infinity, to, top, bottom,
-      text: name && (() => `${format.words(kind)} ${prices()}`), ...(isOrder ? { event: name, label: `${kind} ${format.price(top)}` } : { label: initials(short(name)) }),
+      text: name && (() => `${format.words(kind)}${isOrder ? " " : ": "}${prices()}`), ...(isOrder ? { event: name, label: `${kind} ${format.price(top)}` } : { label: initials(short(name)) }),
     };
   });
   const filledAt = new Map(markers.map(({ order, time_s }) => [order, time_s])); // a stop fills as its bar ends

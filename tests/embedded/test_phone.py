@@ -172,7 +172,7 @@ def test_a_repeated_message_commands_nothing_even_after_a_restart(phone: Phone, 
     api.push(**resume)
     assert phone.replies() == [REPEATED] * 3
     assert phone.commands == [("BookResumed", "ann"), ("BookPaused", "ann")]
-    assert ": paused, on paper\nequity " in phone.say("/status")
+    assert ": paused, paper\nequity " in phone.say("/status")
 
 
 def test_a_kill_needs_a_prompt_answer_from_the_user_who_was_asked(phone: Phone, api: BotApi) -> None:
@@ -229,7 +229,7 @@ def test_a_close_that_has_not_happened_is_not_called_done(phone: Phone) -> None:
 
 def test_on_a_full_disk_the_bot_shows_the_status_and_says_that_it_cannot_act(phone: Phone) -> None:
     with patched.object(phone.rig.log.store, "append", side_effect=LogError("disk is full")):
-        assert ", on paper\nequity " in phone.say("/status")
+        assert ", paper\nequity " in phone.say("/status")
         assert phone.say("/close btc") == NOT_RECORDED.format("disk is full")
     assert (phone.replies(), phone.commands) == ([], [])
     assert phone.say("/pause").startswith("Done.")

@@ -11,7 +11,7 @@ from quorum.connectors.environment import VARIABLES, WITHHELD
 
 
 def new_session(region: str | None = None) -> Session:
-    """Return a session that behaves like boto3's default one, and also sees the withheld keys."""
+    """Return a boto3 session that also finds the AWS keys that `withhold_keys` has removed from the environment."""
     session = get_session()
     if file := WITHHELD.get("AWS_SHARED_CREDENTIALS_FILE"):  # before the profiles are read
         session.set_config_variable("credentials_file", file)

@@ -16,9 +16,11 @@ _DENIED = (
 
 
 def is_denial(error: Exception, status: int | None) -> bool:
-    """Return whether a request has failed for its key, its country or a setting. `status` is its response's, if any.
+    """Return whether an exchange has refused a request because of the API key, the caller's country or a setting.
 
-    ccxt's classes alone do not tell: a blocked country is ExchangeNotAvailable, and a broken tunnel an ExchangeError.
+    Unlike an outage or a rate limit, that does not pass with time. `status` is the HTTP status, if there was a
+    response. ccxt's classes alone do not tell: a blocked country is ExchangeNotAvailable, and a broken tunnel an
+    ExchangeError.
     """
     is_busy = isinstance(error, ccxt.DDoSProtection | ccxt.RateLimitExceeded | ccxt.OnMaintenance)
     if is_busy or (status or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR:

@@ -32,7 +32,10 @@ _moving = threading.Lock()
 
 
 def keys_in(environment: Mapping[str, str], named: Collection[str] = ()) -> list[str]:
-    """Return the variables that hold a secret or say where one is. `named` are those that a book uses as keys."""
+    """Return the names of the environment variables that hold a secret, or say where one is.
+
+    `named` lists further variables to count as secrets: those from which a book reads its API keys.
+    """
     bound = [each.rpartition("=")[2].strip() for each in environment.get(BINDINGS, "").split(",")]
     return [
         name
@@ -62,7 +65,10 @@ def withhold_keys(named: Collection[str] = ()) -> bool:
 
 @contextmanager
 def keys_restored() -> Iterator[None]:
-    """Put back the keys that were withheld inside the block. A notebook needs its own after a backtest."""
+    """On leaving the block, put back the API keys that `withhold_keys` removed from the environment inside it.
+
+    A notebook needs its own keys again after a backtest.
+    """
     earlier = set(WITHHELD)
     try:
         yield

@@ -79,10 +79,10 @@ def origin_of(url: str) -> Origin:
 
 
 def key_for(url: str, requested: str = "", environment: Mapping[str, str] = VARIABLES) -> str:
-    """Return the key that may be sent to an address, or an empty string if no key is bound to its host.
+    """Return the API key to send to an address, or an empty string if none is requested or set up for its host.
 
-    `requested` is the variable that a file asks for; the default is the first variable bound to the host. Raises
-    SecretError, which names what to set and never contains the key.
+    `requested` is the environment variable that a book or a feed asks for; the default is the first of `bound_to`.
+    Raises SecretError, which says what to set and never contains the key, if it is missing or not allowed there.
     """
     origin = origin_of(url)
     bound = bound_to(origin, environment)

@@ -28,17 +28,20 @@ _IN_NAME, _IN_TEXT = re.compile(UNPRINTABLE_IN_NAME), re.compile(UNPRINTABLE_IN_
 
 
 def printable_part(field: str, value: str) -> str:
-    """Remove the characters that a field does not allow."""
+    """Return `value` without the unprintable characters that an event's `field`, such as `title`, does not allow."""
     return (_IN_NAME if field in _NAMES else _IN_TEXT).sub("", value)
 
 
 def tidied(field: str, value: str) -> str:
-    """Remove the characters that a field does not allow, and truncate the value to its limit."""
+    """Return `value` without the characters that an event's `field`, such as `title`, forbids, and cut to its limit."""
     return printable_part(field, value)[: LIMITS[field]]
 
 
 def text_hash(text: str) -> str:
-    """Return the id of a text without its own: 128 bits of BLAKE2b over its address or content."""
+    """Return 128 bits of a string's BLAKE2b hash, in hex.
+
+    It is the id of an article or a post whose source gives none.
+    """
     return blake2b(text.encode("utf-8", "replace"), digest_size=16).hexdigest()
 
 
@@ -48,9 +51,10 @@ def content_id(author: str, at_ns: int | None, text: str) -> str:
 
 
 def keyed_id(id_: str, key: str | None, first_key: MutableMapping[str, str | None]) -> str:
-    """Return a distinct id for each key's copy of a text. The first key's copy keeps the original id.
+    """Return the event id of a text that is published under the subject `key`, such as `BTC`.
 
-    `first_key` remembers the first key of each id.
+    A text has one event per subject. The first keeps `id_`, and the others get `ID/KEY`. `first_key` remembers the
+    first subject of each id, and is updated.
     """
     return id_ if first_key.setdefault(id_, key) == key else f"{id_}/{key}"
 

@@ -20,7 +20,7 @@ _STATUS = re.compile(r"\berror=(\d{3})\b")
 
 
 class AppriseChannel:
-    """The service whose URL is in an environment variable."""
+    """An alert channel that sends to a service such as Slack, whose Apprise URL is in an environment variable."""
 
     def __init__(self, variable: str) -> None:
         """Raises SecretError if the URL is missing or invalid, or would be sent in the clear."""

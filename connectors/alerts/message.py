@@ -62,7 +62,10 @@ class Message(NamedTuple):
 
 
 def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Message:
-    """Return the message for a notice that is sent at `now`."""
+    """Return the title and body of an alert that is sent at `now`, in ns.
+
+    `is_repeat` adds a line that warns of a repeat.
+    """
     headline, page = KINDS[notice.kind]
     label = "resolved" if notice.resolves else notice.severity
     texts = notice.text.splitlines() if notice.kind == "summary" else [notice.text]
@@ -81,13 +84,19 @@ def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Me
 
 
 def fitted(lines: Sequence[str], max_chars: int) -> str:
-    """Join lines. If they are too long, end after the last whole one that fits, and say so."""
+    """Join lines into a text of at most `max_chars`.
+
+    If they are too long, drop the last ones and add a note that says so.
+    """
     text, note = "\n".join(lines), "\n… quorum status shows the rest"
     return text if len(text) <= max_chars else text[: max_chars - len(note)].rsplit("\n", 1)[0] + note
 
 
 def without_markup(text: str) -> str:
-    """Return a text with look-alikes in place of markup. Backslashes would show in services that format nothing."""
+    """Return a text in which markup characters are replaced by similar-looking ones, so that no service formats it.
+
+    Escaping them would not do: backslashes would show in services that format nothing.
+    """
     return _MARKUP.sub(lambda found: found[0].translate(_LOOK_ALIKES), text)
 
 

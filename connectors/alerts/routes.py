@@ -180,7 +180,10 @@ class Routes(Section, frozen=True, kw_only=True):
         return tuple(dict.fromkeys(name for route in self.routes if route.matches(notice) for name in route.to))
 
     def holds(self, notice: NoticeQueued, channel: str, now: int) -> bool:
-        """Return whether a notice must wait: it is not critical, and each of its routes to the channel is quiet."""
+        """Return whether quiet hours delay an alert to a channel at `now`, in ns.
+
+        They do if the alert is not critical, and every route that sends it to this channel is in its quiet hours.
+        """
         hours = [route.quiet for route in self.routes if channel in route.to and route.matches(notice)]
         return notice.severity != "critical" and bool(hours) and all(each and each.include(now) for each in hours)
 

@@ -55,7 +55,7 @@ class Request(NamedTuple):
 
 
 def answers_to(confirmation: str) -> Buttons:
-    """Return the buttons that answer a waiting trade."""
+    """Return the buttons Confirm and Decline for the trade that awaits approval under the id `confirmation`."""
     return ("Confirm", f"confirm {confirmation}"), ("Decline", f"decline {confirmation}")
 
 
@@ -82,7 +82,7 @@ class TelegramBot:
         self._call(lambda bot: bot.set_my_commands(list(commands.items())))
 
     def alert(self, chat: int, message: Message) -> None:
-        """Send an alert. One about a waiting trade gets its buttons."""
+        """Send an alert to a chat. If it is about a trade that awaits approval, add the buttons Confirm and Decline."""
         text = _TAPPABLE.sub("\u2215", f"{message.title}\n{message.body}")
         self.send(chat, text, answers_to(message.confirmation) if message.confirmation else ())
 
@@ -97,7 +97,10 @@ class TelegramBot:
         self._call(lambda bot: bot.answer_callback_query(press))
 
     def receive(self, wait_s: int = LONG_POLL_S) -> list[Request]:
-        """Wait for requests. Telegram delivers them again, also to a later process, until the next call."""
+        """Wait up to `wait_s` seconds for messages and button presses, and return them.
+
+        Only the next call acknowledges them. Until then, Telegram would deliver them again to a restarted process.
+        """
         began, kinds = time.time_ns(), ["message", "edited_message", "callback_query"]
         query = {"offset": self._offset, "limit": MAX_UPDATES, "timeout": wait_s, "allowed_updates": kinds}
         # `get_updates` fails as a whole for one update that it cannot parse, so a stranger could block the queue.

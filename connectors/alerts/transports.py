@@ -51,7 +51,10 @@ class _NoRedirect(HTTPRedirectHandler):
 
 
 def url_in(variable: str) -> str:
-    """Return the address in a variable. Raises SecretError if it is missing, invalid, or would be sent in the clear."""
+    """Return the URL in an environment variable.
+
+    Raises SecretError if it is missing, invalid, or would be unencrypted.
+    """
     url = secret_in(variable)
     try:
         origin = origin_of(url)

@@ -54,7 +54,10 @@ def embedder(name: str) -> Embed:
 
 
 def worst_cost(name: str, text: str) -> Decimal:
-    """Return the most that a model charges for a text, in USD: a token for each byte, and two for its ends."""
+    """Return the most that embedding a text with the model `name` can cost, in USD.
+
+    Only `titan` costs money. It is assumed to count one token per byte, plus two.
+    """
     return (len(text.encode()) + 2) * TITAN_USD_PER_TOKEN if name == "titan" else Decimal(0)
 
 
@@ -98,7 +101,7 @@ def download(repository: str, revision: str, name: str, digest: str) -> Path:
 
 
 class MiniLM:
-    """The network and its tokenizer."""
+    """The embedding model all-MiniLM-L6-v2 and its tokenizer, run on this machine."""
 
     def __init__(self) -> None:
         """Download the model if necessary, and check its digests."""

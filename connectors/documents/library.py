@@ -57,7 +57,10 @@ class Document(NamedTuple):
 
 
 class Library:
-    """An open library, for any thread. Its methods raise ArchiveError if the file is unusable."""
+    """A SQLite file of document passages and their embeddings, which can be searched by meaning.
+
+    It is thread-safe. Its methods raise ArchiveError if the file is unusable.
+    """
 
     def __init__(
         self, path: Path, sources: Collection[str] = (), create_with: str = "", per_day_usd: Decimal = Decimal(0)
@@ -102,14 +105,15 @@ class Library:
             self._filed.clear()
 
     def holds(self, keys: Iterable[str]) -> bool:
-        """Return whether a search for these keys can ever find a passage."""
+        """Return whether the library has a searchable passage under any of these subjects, such as `BTC`."""
         with self._using():
             return any(self._under(key)[0] for key in keys)
 
     def search(self, query: str, as_of: int, keys: Collection[str], limit: int) -> tuple[Passage, ...]:
-        """Return the passages under these keys that were known at `as_of`, in ns, and are nearest to a query.
+        """Return up to `limit` passages that are most similar to a query, best first, with a bonus for recent ones.
 
-        Their text is untrusted. Raises QuorumError if the query is new and cannot be embedded.
+        Only passages that are filed under one of `keys`, such as `BTC`, and were known at `as_of`, in ns, count. Their
+        text is untrusted. Raises QuorumError if the query is new and cannot be embedded.
         """
         ranked: list[tuple[float, str, Passage]] = []
         with self._using():
@@ -160,7 +164,10 @@ class Library:
 
 
 def library_of(book: Book) -> Library | None:
-    """Return a book's library, if it names one. Raises ArchiveError if it has no document that the book could use."""
+    """Open a book's library of documents, or return None if the book names none.
+
+    Raises ArchiveError if the file is missing, or has no document that the book could use.
+    """
     if book.documents is None:
         return None
     if not os.path.isfile(path := book.documents.library):  # noqa: PTH113 - Path's raises if access is denied
@@ -180,7 +187,11 @@ def _opened(path: str, sources: tuple[str, ...], per_day_usd: Decimal, *_file_an
 
 
 def keys_of(instrument: str) -> tuple[str, ...]:
-    """Return the keys of an instrument's documents, the market's first. Their case does not matter."""
+    """Return the subjects under which documents about an instrument may be filed.
+
+    Their case does not matter. For `BTC/USDT@binance`, they are `market`, `BTC`, `BTC/USDT` and the id itself, in that
+    order.
+    """
     return MARKET, base_of(instrument), instrument.partition("@")[0], instrument
 
 

@@ -57,7 +57,7 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
         ]
 
     async def fetch_bids_asks(self, _symbols: object) -> dict[str, Row]:
-        """Return the quotes that are recent, two-sided and narrow."""
+        """Return each stock's latest quote, unless it is old, one-sided, crossed or wider than `MAX_SPREAD`."""
         return {
             symbol: {"symbol": symbol, "timestamp": at, "info": row}
             | {"bid": row["bp"], "bidVolume": row["bs"], "ask": row["ap"], "askVolume": row["as"]}

@@ -71,7 +71,10 @@ REGULAR_BARS = 30
 
 
 def last_close(now: int, interval_ns: int) -> int:
-    """Return the end of the newest bar that is worth a request at `now`, in ns."""
+    """Return the closing time of the newest bar that ended long enough before `now` to be requested.
+
+    Times are in ns.
+    """
     return (now - ASK_AT_S[0] * NS_PER_S) // interval_ns * interval_ns
 
 
@@ -123,7 +126,10 @@ class Bars:
         """When a quote first had to wait for that, in ns."""
 
     def resume(self, newest: Newest | None, backfill_ns: int) -> None:
-        """Continue after the last published bar, unless the gap is too long to be repaired here."""
+        """Continue after `newest`, the last published bar, so that the bars missed since then are fetched.
+
+        A gap longer than `backfill_ns` plus one bar is reported and not filled.
+        """
         if newest is None:
             first_ms = self._opening_ms(self._watch.began_at)
             if 0 <= self._sink.now() - self._end_of(first_ms) <= backfill_ns:  # it ended during an earlier connection
@@ -147,7 +153,10 @@ class Bars:
     # The stream
 
     async def watch(self, beat_s: float = 0.0) -> None:
-        """Publish bars from the venue's stream forever, and `poll` for those that it does not complete."""
+        """Publish bars from the venue's WebSocket forever, and request those that it leaves incomplete by REST.
+
+        `beat_s` is passed to `poll`.
+        """
         self._watch.bars.is_subscribed = True
         await together([self.poll(beat_s), self._listen()])
 
@@ -156,7 +165,10 @@ class Bars:
             self.process(await next_update(self._venue.watch_ohlcv(self._symbol, self._timeframe)))
 
     def process(self, candles: Sequence[Candle]) -> None:
-        """Take updates from the stream. If it paused before a new candle, it may have lost the end of the last one."""
+        """Handle candle updates from the WebSocket, and publish a candle once a later one begins.
+
+        If the stream paused just before that, the candle may lack its last trades, and is requested by REST instead.
+        """
         now = self._sink.now()
         is_unbroken = not self._streamed or now - self._streamed.at <= self._traits.candle_pause_s * NS_PER_S
         for candle in _in_order(candles):
@@ -176,7 +188,10 @@ class Bars:
     # Requests
 
     async def poll(self, beat_s: float = 0.0) -> None:
-        """Request each bar from its end until it is final, forever. With `beat_s`, also ask after that much silence."""
+        """Request each bar by REST once it has ended, and again until it is final.
+
+        Runs forever. If `beat_s` is not 0, also send a request when no candle has arrived for about that many seconds.
+        """
         began, stream, failures = self._sink.now(), self._watch.bars, 0
         is_due = bool(self._next_ms) or not stream.is_subscribed
         while True:
@@ -229,7 +244,7 @@ class Bars:
         return float(min(each for each in waits if each > 0))
 
     async def repair(self) -> None:
-        """Fetch the candles from the next one on, and publish those that are final."""
+        """Fetch by REST the candles that have not been published yet, and publish those that are final."""
         stream, known, before = self._watch.bars, self._streamed or self._fetched, self._fetched
         heard_at, listed = stream.heard_at, list[Candle]()
         for _ in range(MAX_PAGES):

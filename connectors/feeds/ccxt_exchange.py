@@ -235,7 +235,10 @@ def check_responses(venue: Any) -> None:  # noqa: ANN401
 
 
 def mend_candles(venue: Any) -> None:  # noqa: ANN401
-    """Make a contract's candles begin where they are asked for, and count their volume in contracts."""
+    """Patch a ccxt exchange so that a derivative's candles begin at the requested time and count volume in contracts.
+
+    Only the exchanges whose `Traits` call for it are changed.
+    """
     parse, fetch, traits = venue.parse_ohlcv, venue.fetch_ohlcv, traits_of(venue)
 
     def parsed(row: object, market: dict[str, Any] | None = None) -> Candle:
@@ -326,7 +329,10 @@ def as_feed_error(name: str, error: Exception, retry_after_s: float = 0.0) -> Fe
 
 
 def asked_wait_s(venue: Any) -> float:  # noqa: ANN401
-    """Return how much longer the exchange wants no requests or connections. It needs `check_responses`."""
+    """Return for how many more seconds the exchange wants no requests or connections, or 0.
+
+    `check_responses` must have been called on `venue`, because it records that wait.
+    """
     dials = getattr(venue, "ws_dial_backoff", None) or {}
     dial_s = max(((state["until"] - venue.milliseconds()) / 1000 for state in dials.values()), default=0.0)
     return float(max(0.0, venue.retry_at - time.monotonic(), dial_s))
@@ -346,7 +352,7 @@ def interval_ns_of(timeframe: str) -> int:
 
 
 def timeframe_within(venue: Any, symbol: str, bar_s: int) -> tuple[str, int]:  # noqa: ANN401
-    """Return name and seconds of the venue's longest candles that add up to `bar_s`, or ("", 0) if none do.
+    """Return the name and seconds of the venue's longest timeframe that divides `bar_s`, or ("", 0) if none does.
 
     Candles of more than a day do not count, because venues start them on different days.
     """
@@ -410,7 +416,7 @@ def joined_candles(parts: Iterable[Candle], step: int) -> list[Candle]:
 
 
 def why_no_rates(venue: Any, symbol: str) -> str:  # noqa: ANN401 - ccxt's classes share no useful type
-    """Return why a market has no rates to fetch, or an empty string."""
+    """Return why a market's funding rates cannot be fetched, or an empty string if they can."""
     if not venue.markets[symbol].get("swap"):
         return f"{symbol} is not a perpetual, so it has no funding; name one, such as BTC/USDT:USDT"
     if not venue.has.get("fetchFundingRateHistory"):

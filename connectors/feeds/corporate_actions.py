@@ -173,7 +173,11 @@ class ActionGate:
         self._reported: set[str] = set()
 
     def before(self, sink: Sink, since: Since) -> Sink:
-        """Return the sink for a new connection. Bars that were held are not in `since`, so they are fetched again."""
+        """Put this gate in front of a new connection's `sink`, and return the sink that the feed must publish to.
+
+        `since` has the newest published event of each stream. Prices that were still held back are dropped; such bars
+        are not in `since`, so the feed fetches them again.
+        """
         self._sink, self._wanted, unknown = sink, asyncio.Event(), Newest(0, "")
         for key, stock in self._stocks.items():
             stock.held.clear()
@@ -184,7 +188,10 @@ class ActionGate:
         return self if self._stocks else sink
 
     async def run(self, fetch: Fetch, has_caught_up: Callable[[str], bool]) -> None:
-        """Publish actions and held prices until canceled. `has_caught_up` tells whether a key's missed bars are in."""
+        """Fetch and publish corporate actions, and release the prices that wait for them, until canceled.
+
+        `has_caught_up` tells whether the feed has delivered the bars that it missed for an instrument.
+        """
         stocks = self._stocks.values()
         while stocks:
             self._wanted.clear()

@@ -105,10 +105,11 @@ class Exchange:
     async def prepare(
         self, instruments: Sequence[Instrument], bar_s: int, now: int, count: int
     ) -> tuple[dict[str, Past], list[str]]:
-        """Check the symbols. Return up to `count` past bars of each instrument that this feed has, and warnings.
+        """Check that the exchange lists the feed's symbols, and fetch the history with which a book warms up.
 
-        If the feed publishes such bars, the newest is left to it. A bar that may still change is left out. Raises
-        FeedError for an unknown symbol, and UnreachableError if a request fails.
+        Return up to `count` bars of `bar_s` seconds for each instrument that this feed has, and a list of warnings. The
+        newest bar is left out if it may still change, or if the running feed will publish it. Raises FeedError for an
+        unknown symbol, and UnreachableError if a request fails.
         """
         settings, bar_ns = self._settings, bar_s * NS_PER_S
         venue = make_venue(settings, _PREPARED.get(msgspec.json.encode(settings)))
@@ -358,7 +359,10 @@ class Quotes:
             self._sink.skip("unchanged")
 
     async def sample(self) -> None:
-        """Publish each held quote once it is due, forever, so that the last one before a lull is not lost."""
+        """Publish each symbol's newest quote once `every_s` has passed since the last published one.
+
+        Runs forever. Without this, the last quote before a lull would be lost.
+        """
         while True:
             await asyncio.sleep(self._every_s / SAMPLE_CHECKS)
             for key, ticker in list(self._held.items()):

@@ -45,10 +45,11 @@ YAHOO_REQUEST_S = 15.0
 
 
 def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[str, Kind]:
-    """Return the `given` feeds, those of the book's other instruments at an exchange, IB or Yahoo, and of its `follow`.
+    """Return all feeds that a book needs, by name: the `given` ones, and those derived from the book.
 
-    `url` replaces the addresses of those venues, and exchanges are then polled. Sends no request. Raises FeedError if a
-    venue's name is nearly that of an exchange.
+    Feeds are derived for the book's `follow` setting, and for instruments at an exchange, IB or Yahoo that no given
+    feed covers. `url` replaces the addresses of those venues, and exchanges are then polled. Sends no request. Raises
+    FeedError if a venue's name looks like a misspelled exchange.
     """
     missing, feeds = unfed(book, given), dict(given)
     groups: dict[tuple[str, str], list[Instrument]] = {}
@@ -90,7 +91,7 @@ def unfed(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
 
 
 def lacking_depth(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
-    """Return the names of the feeds that price a book without the depth that it reads."""
+    """Return the names of the book's price feeds that publish no order-book depth; none if the book uses no depth."""
     ids = {each.id for each in book.instruments} if _reads_depth(book) else set()
     flat = (name for name, feed in feeds.items() if not isinstance(feed, ExchangeFeed) or feed.depth == 1)
     return [name for name in flat if ids.intersection(_priced_by(feeds[name]))]
@@ -111,7 +112,11 @@ def _priced_by(feed: Kind) -> Iterator[str]:
 
 
 def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], url: str) -> ExchangeFeed | None:
-    """Return the feed of instruments of one kind, or None if ccxt has no such exchange."""
+    """Return the settings of a feed for these instruments at an exchange, or None if ccxt has no such exchange.
+
+    The instruments must be of one kind, such as spot or perpetual. `url`, unless empty, replaces the exchange's
+    addresses. Raises FeedError if the name looks like a misspelled exchange.
+    """
     from quorum.connectors.feeds.ccxt_exchange import make_venue, timeframe_within  # noqa: PLC0415 - it needs ccxt
     from quorum.connectors.lazy_ccxt import ccxt, exchange_like  # noqa: PLC0415 - a book that is fed needs no ccxt
 

@@ -44,7 +44,10 @@ class Problem(Struct, frozen=True):
 
 
 class HttpFeed:
-    """A feed of one service. A subclass implements `poll`, and changes the tables where the service differs."""
+    """Base class of the feeds that read news or posts from one service over HTTP.
+
+    A subclass implements `poll`, and overrides `FAILURES`, `WAITS_S` and `ADVICE` where its service differs.
+    """
 
     SERVICE: ClassVar[str] = "the server"
     FAILURES: ClassVar[Mapping[int | str, Failure]] = {401: "denied", 403: "denied", 429: "limited"}

@@ -61,7 +61,7 @@ class _Answer(Struct, frozen=True):
 
 
 class NewsApi(HttpFeed):
-    """Publishes the articles that match the feed's keys."""
+    """A feed of the articles at NewsAPI that contain the configured keywords."""
 
     SERVICE = "NewsAPI"
     FAILURES: ClassVar[Mapping[int | str, Failure]] = {

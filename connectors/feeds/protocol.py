@@ -31,7 +31,10 @@ Stream = tuple[type[Event], str]
 
 
 class Newest(NamedTuple):
-    """The newest event of a stream in its topic."""
+    """The time, id and price of the last event that was published for one event type and key.
+
+    A feed resumes after it.
+    """
 
     occurred_at: int
     """Unix time in ns."""
@@ -81,7 +84,10 @@ class Feed(Protocol):
 
     @property
     def streams(self) -> Sequence[Stream]:
-        """All streams known from the settings. The host keeps `since` and the staleness for these."""
+        """The pairs of event type and key that the feed publishes, as far as its settings tell.
+
+        The host tracks the newest event and the staleness of each.
+        """
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish everything the source sends from `since` on, until canceled.

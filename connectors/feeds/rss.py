@@ -39,7 +39,10 @@ _ACCEPT = "application/atom+xml, application/rss+xml, application/xml;q=0.9, */*
 
 
 class Rss(HttpFeed):
-    """Publishes the entries of one feed that match the feed's keys."""
+    """A feed of the entries at one RSS or Atom address.
+
+    Each is published under the subjects, such as `BTC`, that it matches.
+    """
 
     ADVICE: ClassVar[Mapping[int, str]] = {404: "check `url`", 410: "the feed was removed for good"}
 

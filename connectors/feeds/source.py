@@ -28,7 +28,10 @@ STATEMENTS_EVERY_NS = NS_PER_HOUR
 
 
 class PolledSource:
-    """News about one instrument, or its filings and statements. Each event is known from the poll that found it."""
+    """A feed that polls for news about one instrument, or for its filings and financial statements.
+
+    Each event counts as observed at the time of the poll that found it.
+    """
 
     def __init__(self, name: str, settings: SourceFeed) -> None:
         """Sends no request. Raises SecretError if a key is missing, or FeedError if the source cannot be searched."""
@@ -43,7 +46,7 @@ class PolledSource:
         self._polled_at = 0
 
     async def run(self, sink: Sink, since: Since) -> None:
-        """Poll until canceled. `since` says nothing here, because several sources share a stream."""
+        """Poll until canceled. `since` is ignored, because its newest event may have come from another source."""
         while True:
             await self.poll(sink)
             await asyncio.sleep(self._settings.poll_s)

@@ -21,7 +21,7 @@ _PRECEDING_BYTES = 64
 
 
 class Tail:
-    """An open file."""
+    """An open file that is read line by line as it grows, as by `tail -f`."""
 
     def __init__(self, path: Path) -> None:
         """Opens the file. Raises OSError."""

@@ -32,14 +32,17 @@ _LINK = re.compile(r"https?://\S+")
 
 
 class Keys:
-    """Finds the keys that a text belongs to, by whole words regardless of case. Links in the text are ignored."""
+    """Finds the subjects of a text, such as `BTC`, by each subject's keywords.
+
+    Only whole words match, regardless of case. Links in the text are ignored.
+    """
 
     def __init__(self, keys: Mapping[str, Sequence[str]]) -> None:
         """`keys` contains the words and phrases of each key. A space in a phrase matches any whitespace."""
         self._patterns = {key: _pattern(words) for key, words in keys.items()}
 
     def of(self, *parts: str) -> list[str]:
-        """Return the matching keys, in the order of the settings."""
+        """Return the subjects whose keywords occur in any part of a text, in the order of the settings."""
         text = _LINK.sub(" ", "\n".join(parts))
         return [key for key, pattern in self._patterns.items() if pattern.search(text)]
 
@@ -77,10 +80,11 @@ class TextPublisher:
     def publish(
         self, sink: Sink, event: TextEvent, keys: Sequence[str] | None = None, *, is_resent: bool = False
     ) -> int:
-        """Publish the event once for each matching key, or for each of `keys`. Returns the number of published events.
+        """Publish a news item or a post once for each subject, such as `BTC`, and return the number of events.
 
-        `event` has no key yet, and its source's id. If `is_resent` is set, the source is resending old events:
-        those more than an hour older than the newest one at the mark are skipped.
+        The subjects are `keys`, or by default those whose keywords occur in the text. `event` must have no key yet, and
+        the id that its source gave it. Set `is_resent` if the source is resending old texts: one is then skipped if it
+        is more than an hour older than the newest that had been published when `mark` was last called.
         """
         parts = (event.text,) if isinstance(event, TweetPosted) else (event.title, event.text)
         if not parts[0].strip():
@@ -102,7 +106,10 @@ class TextPublisher:
 
 
 def text_event(kind: type[TextEvent], sink: Sink, published_at: int | None, **fields: Any) -> TextEvent:  # noqa: ANN401 - those of the event
-    """Return the event of a text, without a key. It occurred when it was published, but never after its receipt."""
+    """Build the event of a news item or a post from `fields`, with an empty key and its texts cleaned and truncated.
+
+    It occurs at `published_at`, in ns, or now if that time is missing, implausibly early or in the future.
+    """
     received = sink.now()
     if kind is TweetPosted:
         fields["is_retweet"] = fields.get("is_retweet") or fields["text"].startswith("RT @")

@@ -43,7 +43,10 @@ class TradeFeed:
         """
 
     def resume(self, newest: Newest | None, backfill_ns: int) -> None:
-        """Continue after the last published trade, unless the gap is too long to be repaired here."""
+        """Continue after `newest`, the last published trade, so that the trades missed since then are fetched.
+
+        A gap longer than `backfill_ns` is reported and not filled.
+        """
         if newest is None:
             return
         if self._sink.now() - newest.occurred_at > backfill_ns:

@@ -120,12 +120,12 @@ class InstrumentWatch:
         return True
 
     def on_trade(self, price: float, at: int) -> None:
-        """Note a new trade, which the quotes should reflect."""
+        """Note a trade at the time `at`, in ns, and check that the stream of quotes has kept up with it."""
         self._note_move(at)
         self._check_quote(price, at)
 
     def on_bar(self, bar: BarClosed) -> None:
-        """Note a bar, whose trades the other streams should reflect."""
+        """Note a bar. If it has volume, check that the streams of quotes and trades have not missed that trading."""
         opened_at = bar.occurred_at - bar.interval_ns
         if bar.volume:
             self._check_quote(bar.close, opened_at)
@@ -147,7 +147,10 @@ class InstrumentWatch:
 
 
 class Watchdog:
-    """The watches of one feed. They outlive its connections, so a stream that stays dead is reported once."""
+    """Monitors the quotes, trades and bars of a feed's instruments for streams that have died silently.
+
+    It outlives the feed's connections, so a stream that stays dead is reported once.
+    """
 
     def __init__(self, kinds: Iterable[str], stale_s: float) -> None:
         """`kinds` are what the feed publishes."""
@@ -156,7 +159,7 @@ class Watchdog:
         self._reconnected_at = self._pause_ns = 0
 
     def watch(self, sink: Sink, key: str) -> InstrumentWatch:
-        """Return the watch of an instrument, which begins with the first call."""
+        """Return the monitor of the streams of the instrument `key`. The first call creates it."""
         return self._instruments.setdefault(key, InstrumentWatch(sink, key, self._stale_s))
 
     async def run(self, sink: Sink) -> None:
@@ -176,9 +179,10 @@ class Watchdog:
 
 
 async def try_request(venue: object, sink: Sink, request: Callable[[], Awaitable[None]], *streams: StreamWatch) -> bool:
-    """Make a request for these streams and return whether it worked, so that its failure does not end the others.
+    """Await a REST request for the data of `streams`, and return whether it succeeded.
 
-    A rate limit and a delisting concern the whole feed, and are raised.
+    A ccxt error is reported to `sink` and not raised, so that the feed's other streams go on. A rate limit and a
+    delisting concern the whole feed, and are raised.
     """
     has_failed = False
     try:

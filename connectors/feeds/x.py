@@ -44,7 +44,7 @@ _BACKOFFS_S = {"limited": (60.0, 900.0), "broken": (5.0, 320.0)}
 
 
 class X(HttpFeed):
-    """Publishes the posts that match the feed's keys."""
+    """A feed of the posts on X (Twitter) that contain the configured keywords."""
 
     SERVICE = "X"
 

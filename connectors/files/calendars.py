@@ -31,7 +31,7 @@ def names() -> dict[str, str]:
 
 
 def sessions_on(name: str, dates: list[str]) -> dict[str, list[str]]:
-    """Return the sessions that an exchange had on an ordinary day at the time of each date."""
+    """Return, for each date, the regular trading hours that the exchange `name` had at that time, ignoring holidays."""
     hours = stored(names()[name])
     weeks = sorted(hours.get("before", {}).items())
     return {date: next((week for end, week in weeks if date < end), hours)["sessions"] for date in dates}

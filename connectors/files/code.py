@@ -16,7 +16,10 @@ from quorum.schemas.errors import BookError
 
 
 def read_code(path: Path) -> Code:
-    """Read a Python file, with the digests of the files that its `@columns` names. Runs nothing. Raises BookError."""
+    """Read a Python file without running it, and add the SHA-256 of each model file that its `@columns` names.
+
+    Raises BookError if one of the files is missing or unreadable.
+    """
     code = read_source(path)
     names = _model_files(code)
     if names is None:

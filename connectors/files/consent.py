@@ -27,9 +27,10 @@ _reported: set[Path] = set()
 
 
 def admit(files: Mapping[Path, Code], key_names: Collection[str] = ()) -> None:
-    """Prepare to run these files. Raises BookError if the user declines.
+    """Decide whether these Python files may run with the user's API keys.
 
-    For code that is not trusted, ask at a terminal. Without one, withhold all keys, including those in `key_names`.
+    Raises BookError if the user declines. For code that is not trusted yet, ask the user. If there is no terminal to
+    ask at, remove all keys from the environment instead, including the variables in `key_names`.
     """
     untrusted = []
     for path, code in files.items():
@@ -48,7 +49,10 @@ def admit(files: Mapping[Path, Code], key_names: Collection[str] = ()) -> None:
 
 
 def admitted(paths: Iterable[Path]) -> list[Code]:
-    """Read and admit the Python files that a command names. Raises BookError."""
+    """Read Python files and return their code, after `admit` has decided whether it may see the user's API keys.
+
+    Raises BookError if a file cannot be read, or if the user declines to run it.
+    """
     files = {path: read_code(path) for path in paths}
     admit(files)
     return list(files.values())

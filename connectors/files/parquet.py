@@ -20,9 +20,10 @@ _SMALL_BYTES = 1 << 20
 def read_parquet(
     data: bytes | pa.NativeFile, place: object, columns: Sequence[str] | None = None, coded: Sequence[str] = ()
 ) -> pa.Table:
-    """Return a file's rows. Raises ArchiveError, naming `place`, if it expands beyond the limit of `check_unpacked`.
+    """Read a Parquet file as a table.
 
-    The text columns `coded` are returned as dictionaries.
+    Raises ArchiveError if it expands beyond the limit of `check_unpacked`. `place` names the file in errors. The text
+    columns listed in `coded` are returned dictionary-encoded.
     """
     source = data if isinstance(data, pa.NativeFile) else pa.BufferReader(data)
     metadata, packed = pq.read_metadata(source), source.size()
@@ -42,10 +43,11 @@ def open_parquet(
     *,
     pre_buffer: bool = False,
 ) -> pq.ParquetFile:
-    """Open a file of `packed` bytes for reading in batches. Raises ArchiveError if its pages expand beyond the limit.
+    """Open a Parquet file of `packed` bytes for reading in batches.
 
-    `coded` must include the `repeated_texts` that will be read. With `pre_buffer`, bytes are fetched in few requests,
-    and stay in memory until the last row is read.
+    `coded` lists the columns to read dictionary-encoded, and must include the `repeated_texts` that will be read. With
+    `pre_buffer`, bytes are fetched in few requests, and stay in memory until the last row is read. Raises ArchiveError,
+    which calls the file `place`, if its pages expand beyond the limit of `check_unpacked`.
     """
     file = pq.ParquetFile(source, metadata=metadata, read_dictionary=coded, pre_buffer=pre_buffer)
     check_unpacked(place, _stored_bytes(file.metadata), packed)
@@ -53,7 +55,10 @@ def open_parquet(
 
 
 def repeated_texts(metadata: pq.FileMetaData) -> list[str]:
-    """Return the text columns to read as dictionaries, if the longest text in every row could exceed the limit."""
+    """Return the text columns of a Parquet file that must be read dictionary-encoded, lest they exhaust the memory.
+
+    These are all of its text columns, or none if the file is too small for that danger.
+    """
     if metadata.num_rows * _stored_bytes(metadata) <= FREE_BYTES:
         return []
     return [field.name for field in metadata.schema.to_arrow_schema() if _is_text(field.type)]
@@ -62,7 +67,10 @@ def repeated_texts(metadata: pq.FileMetaData) -> list[str]:
 def decode_dictionaries(
     table: pa.Table, texts: Sequence[str], metadata: pq.FileMetaData, place: object, packed: int
 ) -> pa.Table:
-    """Return a table whose dictionary columns `texts` have their stored types. Raises as `read_parquet` does."""
+    """Convert the dictionary-encoded columns `texts` of a table back to the types that its Parquet file declares.
+
+    Raises ArchiveError, which calls the file `place`, if they would expand too far beyond its `packed` bytes.
+    """
     found = [(name, table[name]) for name in texts if name in table.column_names]
     found = [(name, column) for name, column in found if pa.types.is_dictionary(column.type)]
     check_unpacked(place, sum(_length(column) for _, column in found), packed)

@@ -30,7 +30,10 @@ _STORED, _DEFLATED = 0, 8
 
 
 def check_unpacked(place: object, size: int, packed: int) -> None:
-    """Raise ArchiveError if a file of `packed` bytes expands to more than the limit."""
+    """Raise ArchiveError if a compressed file of `packed` bytes unpacks to a `size` that suggests a decompression bomb.
+
+    The limit is `MAX_RATIO` times `packed`, but at least `FREE_BYTES`. `place` names the file in the error.
+    """
     if size > max(FREE_BYTES, MAX_RATIO * packed):
         raise ArchiveError(
             f"{place}: unpacks to more than {MAX_RATIO} times its {packed:,} bytes, so reading stopped; unpack it"

@@ -24,29 +24,33 @@ WITHOUT_KEYS, FOLDERS = "without-keys", "folders"
 
 
 def trust(code: Code) -> None:
-    """Allow this exact text to run, with the user's keys. Raises BookError if that cannot be recorded."""
+    """Record that this exact source code may run with the user's API keys. Raises BookError if that cannot be saved."""
     _record(code, trust_folder())
 
 
 def allow_without_keys(code: Code) -> None:
-    """Let live workers run this exact text, of a book that the user has started but not trusted. Raises BookError."""
+    """Record that live workers may run this exact source code, but without the user's API keys.
+
+    This is for a book that the user has started but not trusted. Raises BookError if the record cannot be saved.
+    """
     _record(code, trust_folder() / WITHOUT_KEYS)
 
 
 def is_trusted(code: Code) -> bool:
-    """Return whether the user trusts this exact text. If the folder cannot be read, nothing is trusted."""
+    """Return whether the user has trusted this exact source code; False if the trust records are unreadable."""
     return _is_recorded(code, trust_folder())
 
 
 def may_run_live(code: Code) -> bool:
-    """Return whether a live worker may run this exact text, with or without keys."""
+    """Return whether a live worker may run this exact source code, with or without the user's API keys."""
     return is_trusted(code) or _is_recorded(code, trust_folder() / WITHOUT_KEYS)
 
 
 def trusted_copy(file: Weights) -> Path:
-    """Return where the file of a model that may run live is kept. It needs trust because a pickle is code.
+    """Return the path of the copy of a model's file that was saved when its code was allowed to run live.
 
-    A live book reads only this copy, so training again changes nothing until the book is applied.
+    A model needs trust because a pickle is code. A live book reads only this copy, so training again changes nothing
+    until the book is applied.
     """
     copy = _copy_of(file, trust_folder())
     return copy if copy.is_file() else _copy_of(file, trust_folder() / WITHOUT_KEYS)
@@ -74,7 +78,7 @@ def is_shared_folder(folder: Path) -> bool:
 
 
 def trust_folder() -> Path:
-    """Return the folder of digests: the value of QUORUM_TRUST_DIR, or a folder in the user's configuration."""
+    """Return the folder that records which code is trusted: QUORUM_TRUST_DIR, or one in the user's configuration."""
     return user_path("QUORUM_TRUST_DIR", "CONFIG", "trusted")
 
 

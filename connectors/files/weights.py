@@ -18,7 +18,10 @@ _STRING = 8
 
 
 def read_weights(path: Path) -> Weights:
-    """Return the place and digest of a GGUF file without loading it. Raises BookError if it is not one."""
+    """Return the path and SHA-256 of a model file in GGUF format, without loading it.
+
+    Raises BookError if it is not one.
+    """
     with FileAccess(path, "read", BookError):
         if not path.is_file():
             raise BookError(f"{path}: no such file; download a model in GGUF format, as docs/guides/voters.md shows")

@@ -44,11 +44,12 @@ def model_clients(
     lookup: Lookup | None = None,
     replies: Replies | None = None,
 ) -> dict[str, Voter]:
-    """Return a voter for each outside model that the book uses, including its screen.
+    """Return, by name, a voter for each model that the book asks and that is not built in, including `analysts.screen`.
 
     `emit` receives an event before and after every call to a hosted model; `clock` returns the time in ns for these
-    events. A Python voter runs only if `may_run` allows it. Tools find nothing without `lookup`, and `replies` stand in
-    for calls in conversations. Raises BookError, naming the model, if a key, a price or a setting is missing.
+    events. A Python voter runs only if `may_run` allows it. `lookup` answers the voters' tool calls, which find nothing
+    without it. `replies` are recorded replies that a voter with tools or an agent reuses instead of calling a model.
+    Raises BookError, naming the model, if a key, a price or a setting is missing.
     """
     # Imported here, because the HTTP server is slow to load.
     from quorum.connectors.models.agent.voters import ProgramVoter, ToolVoter  # noqa: PLC0415

@@ -45,9 +45,9 @@ def is_only_json(text: str) -> bool:
 
 
 def without_thinking(text: str) -> str:
-    """Return a reply without everything from the first start of thinking to its last end.
+    """Return a model's reply without its reasoning, from the first tag such as `<think>` to the last end tag.
 
-    Some chat templates put the start into the prompt, and a reply that was cut off has no end.
+    Either tag may be missing: some chat templates put the first into the prompt, and a reply may be cut off.
     """
     if is_only_json(text):  # any tag is inside one of its strings
         return text
@@ -58,7 +58,11 @@ def without_thinking(text: str) -> str:
 
 
 def opinion_in(text: str, request: VerdictRequested, looked_up: Sequence[str] = ()) -> Opinion:
-    """Return the only answer in a reply without thinking. `looked_up` has the tools' texts. Raises AnswerError."""
+    """Parse the one JSON answer in a model's reply, from which the thinking must already be removed.
+
+    Raises AnswerError if there is not exactly one valid answer, or if it may be a draft or copied from a text that the
+    model was shown. `looked_up` has the texts that tools have returned to it.
+    """
     answer, symbols = _only_object(text), symbols_of(request)
     opinion = parse(answer, symbols)
     parts = [part for part in as_shown(request).prompt if isinstance(part, TextPart | Passage)]

@@ -154,9 +154,10 @@ def strict_schema(symbols: Symbols = ONE_INSTRUMENT) -> dict[str, Any]:
 
 
 def grammar_schema(symbols: Symbols = ONE_INSTRUMENT) -> dict[str, Any]:
-    """Return the strict schema with the bounds that a server can compile into a grammar.
+    """Return `strict_schema` with limits on values and lengths, in a form that a server can compile into a grammar.
 
-    A grammar cannot bound a fraction, so shares are listed. The limits on texts keep a small model from running on.
+    A grammar cannot bound a fraction, so the allowed confidences, sizes and weights are enumerated. The limits on texts
+    keep a small model from running on.
     """
     schema, shares = strict_schema(symbols), [twentieths / 20 for twentieths in range(21)]
     bounds: dict[str, dict[str, Any]] = {

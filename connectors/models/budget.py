@@ -54,11 +54,11 @@ class Budget(Protocol):
         """Replace the reserved cost of a call by its actual cost."""
 
     def overruns(self, parameters_sha256: str) -> Sequence[ModelCallEnded]:
-        """Return the logged calls with these parameters that have cost more than was reserved."""
+        """Return the logged calls that cost more than was reserved for them, of the model settings with this digest."""
 
 
 class CapAlert(NamedTuple):
-    """A cap that is 80 % spent, or that has stopped a call."""
+    """An alert that a spending cap is 80 % used up, or has stopped a model call."""
 
     model: str
     """Model's name; empty for the cap on all models together."""
@@ -148,11 +148,11 @@ class CappedBudget:
         self._overruns: dict[str, list[ModelCallEnded]] = {}
 
     def confirm(self, most_usd: Decimal) -> None:
-        """Allow at most this much more spending, even if the caps leave room."""
+        """Limit all further spending to the `most_usd` that the user has confirmed, even if the caps allow more."""
         self._ceiling = self.spent() + most_usd
 
     def overruns(self, parameters_sha256: str) -> Sequence[ModelCallEnded]:
-        """Return the calls with these parameters that `apply` has seen cost more than was reserved."""
+        """Return the calls passed to `apply` that had this digest of model settings and cost more than was reserved."""
         with self._lock:
             return tuple(self._overruns.get(parameters_sha256, ()))
 

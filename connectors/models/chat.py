@@ -30,7 +30,7 @@ class Invocation(Struct):
 
     @property
     def input(self) -> Json:
-        """The arguments, or none if they are not a JSON object."""
+        """The parsed arguments, or an empty dict if they are not a JSON object."""
         try:
             return json.decode(self.arguments, type=Json)
         except (DecodeError, RecursionError):
@@ -73,7 +73,7 @@ class Function(Struct, omit_defaults=True):
 
 
 class Offer(Struct, tag_field="type", tag="function"):
-    """A function among the tools of a request."""
+    """An entry in the `tools` of a chat request: one function that the model may call."""
 
     function: Function
 
@@ -116,7 +116,7 @@ class Chat(Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True)
 
     @property
     def system(self) -> str:
-        """All system messages, and the wanted format in words."""
+        """The system prompt: all system and developer messages, and an instruction for any `response_format`."""
         texts = [each.text for each in self.messages if each.role in ("system", "developer")]
         if self.response_format and self.response_format.get("type") != "text":
             form = json.encode(self.response_format).decode()

@@ -67,7 +67,11 @@ _Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
 
 class Step(NamedTuple):
-    """The place of a call in a session, if it has one. The first fields are those of `ModelCallStarted`."""
+    """Where a model call stands among the tool and model calls that a voter makes for one question.
+
+    `session`, `number` and `sent` are copied to `ModelCallStarted`. They are empty for a voter that makes no such
+    calls.
+    """
 
     session: str = ""
     number: int = 0
@@ -215,7 +219,11 @@ class ModelClient:
         return self._paid(request, step.marked(started), ask, until)
 
     def chat(self, request: VerdictRequested, chat: Chat, step: Step, attempt: int, until: float) -> Call:
-        """Continue a conversation by one call. Raises OverBudgetError before anything is sent."""
+        """Send a conversation to the model once, and return the completed call with its cost.
+
+        `until` is the deadline, as a `time.monotonic()` value. Raises OverBudgetError, before anything is sent, if the
+        call could exceed a spending cap.
+        """
         if held := self._wait_out_pause(until):
             return Call(held, FREE, NOTHING)
         asked = chat.max_completion_tokens or chat.max_tokens or self._settings.max_reply_tokens or CHAT_TOKENS
@@ -251,7 +259,7 @@ class ModelClient:
     def start_event(
         self, request: VerdictRequested, sent: Rendered, attempt: int, limit: int, *, in_batch: bool = False
     ) -> ModelCallStarted:
-        """Return the event that precedes a call whose reply may have `limit` tokens."""
+        """Return the event to log before a model call, with its worst-case cost for a reply of up to `limit` tokens."""
         at, price = self._clock(), self._batch_price if in_batch else self._price
         tokens, surcharge = max(limit, self._room.most_billed), self._surcharge_usd.get(at // NS_PER_DAY, NOTHING)
         for call in self._budget.overruns(self.parameters):  # what earlier processes have learned
@@ -273,7 +281,7 @@ class ModelClient:
     def from_batch(
         self, request: VerdictRequested, started: ModelCallStarted, result: Reply | CallError
     ) -> tuple[Answer, ModelCallEnded]:
-        """Return the answer in a batch's result, and the event that ends its call."""
+        """Convert one result of a provider's batch API to the voter's answer and the event that ends the call."""
         said, reply = (result, result.reply) if isinstance(result, CallError) else (_read(result, request), result)
         call = self._billed(said, reply, self._batch_price, started.worst_cost_usd)
         return self._answer([call]), self._end_event(request, started, call, 0)
@@ -348,7 +356,7 @@ def _read(reply: Reply, request: VerdictRequested, looked_up: Sequence[str] = ()
 
 
 def failure_of(error: CallError) -> Failure:
-    """Return what a failed call means for its question."""
+    """Convert the error of a model call to the `Failure` that the voter reports instead of an opinion."""
     reason: FailReason = "unavailable" if error.outcome == "throttled" else error.outcome
     return Failure(reason=reason, detail=tidied("title", error.detail))
 

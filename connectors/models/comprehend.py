@@ -75,7 +75,7 @@ class _Answer(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Comprehend:
-    """Client for the service."""
+    """A client of Amazon Comprehend's sentiment analysis."""
 
     def __init__(self) -> None:
         """Create the client without calling the service. Raises BookError if the region or the keys are missing."""
@@ -95,7 +95,10 @@ class Comprehend:
 
 
 class ComprehendVoter:
-    """Votes on a question's texts as a lexicon does. A process pays for each text once. Thread-safe."""
+    """Votes by the sentiment that Amazon Comprehend finds in a question's texts.
+
+    Thread-safe. Recent scores are cached, so a text is not paid for again with each question.
+    """
 
     def __init__(self, name: str, parameters: str, budget: Budget, emit: Emit, clock: Callable[[], int]) -> None:
         """Raises BookError as `Comprehend` does."""
@@ -159,7 +162,7 @@ class ComprehendVoter:
 
 
 def texts_of(*questions: Question) -> list[str]:
-    """Return the texts of some questions that need a score, each once."""
+    """Return the distinct, non-blank news items and posts in the prompts of these questions."""
     parts = (part for question in questions for part in question.prompt)
     return list(dict.fromkeys(part.text for part in parts if type(part) is TextPart and part.text.strip()))
 

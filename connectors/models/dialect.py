@@ -54,14 +54,18 @@ class Wording(NamedTuple):
 
 
 class Dialect:
-    """The wording of one kind of request to one model, as learned so far."""
+    """The request fields that one model's server accepts, as learned so far from the requests that it has rejected."""
 
     def __init__(self, model_id: str, first: Wording) -> None:
         self._model_id, self.wording = model_id, first
 
     @contextmanager
     def attempt(self) -> Iterator[Wording]:
-        """Yield the wording for a call, and learn from the CallError that it raises."""
+        """Yield the request fields to use for one call.
+
+        If the block raises a CallError that complains about a field, adjust the fields for later calls, and raise it
+        again.
+        """
         sent = self.wording
         try:
             yield sent

@@ -26,7 +26,10 @@ from quorum.schemas.codec import UNREADABLE
 
 
 class HttpProvider(ABC):
-    """A model behind one of these SDKs. It learns the server's dialect from its refusals. Thread-safe."""
+    """Base class of the providers that call a model through Anthropic's or OpenAI's SDK.
+
+    Thread-safe. It learns which request fields the server accepts from the requests that it rejects.
+    """
 
     name: ClassVar[str]
     """Name of the provider in events, and of its SDK."""
@@ -118,7 +121,10 @@ class HttpProvider(ABC):
 
     @abstractmethod
     def find(self, name: str, count: int, since_s: float) -> list[str]:
-        """Return the ids that a batch of `count` requests may have got since a Unix time. Raises CallError."""
+        """Return the ids of the batches that could be the one submitted as `name` with `count` requests.
+
+        Only batches created since the Unix time `since_s` count. Raises CallError.
+        """
 
     @abstractmethod
     def results(self, batch_id: str) -> dict[str, Reply | CallError] | None:

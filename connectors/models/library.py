@@ -89,7 +89,10 @@ class _ThroughCall(httpx2.AsyncBaseTransport):
 
 
 class LibraryProvider(ABC):
-    """A model behind pydantic-ai. It learns the server's dialect from its refusals. Thread-safe."""
+    """Base class of the providers that call a model through pydantic-ai.
+
+    Thread-safe. It learns which request fields the server accepts from the requests that it rejects.
+    """
 
     name: ClassVar[str]
     """Name of the provider in events."""

@@ -79,7 +79,7 @@ _CAPITALIZED = re.compile(r"(?<=[\w,] )[A-Z][a-z]\w*|\b[A-Z][a-z]\w*(?= [A-Z][a-
 
 
 def masked_close(request: Question) -> float | None:
-    """Return the true last price of a request that is to be masked, or None for other requests."""
+    """Return the real last price in a question that is to be anonymized (`mask`), or None for other questions."""
     match request.prompt:
         case (InstructionPart(mask=True), PricePart(close=close), *_):
             return close
@@ -92,7 +92,10 @@ def scaled(price: float, old: float, new: float) -> float:
 
 
 def as_shown(request: Q) -> Q:
-    """Return a request as an outside model may see it: without others' votes, and masked if it asks for that."""
+    """Return a question as a model may see it: without other models' earlier votes, and anonymized if `mask` is set.
+
+    Anonymizing hides names and dates, and rescales prices.
+    """
     if request.instrument == PORTFOLIO and masked_close(request):
         single = [relabeled(as_shown(each), symbol, MASKED_AT) for symbol, each in by_symbol(request).items()]
         parts = (single[0].prompt[0], *(part for each in single for part in each.prompt[1:]), *_opinions(request))
@@ -212,10 +215,10 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
 
 
 def scaled_back(opinion: Opinion, request: Question) -> Opinion:
-    """Return the opinion on a request with its stop and target in true prices, or with its weights by id.
+    """Translate a model's opinion back from its prompt's terms: to real prices, and from symbols to instrument ids.
 
-    One that is not on the masked scale is dropped: a model that guessed the instrument may answer in true prices, and a
-    stop that is scaled twice protects nothing.
+    After an anonymized question, a stop or take-profit that does not fit the rescaled prices is dropped: a model that
+    guessed the instrument may answer in real prices, and a stop that is scaled twice protects nothing.
     """
     if opinion.weights is not None:
         ids = {symbol: each.instrument for symbol, each in by_symbol(request).items()}

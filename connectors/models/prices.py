@@ -96,9 +96,10 @@ def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
 
 
 def check_own_prices(book: Book) -> None:
-    """Raise BookError if a price in a book, which may be a stranger's, could be too low for a budget to hold.
+    """Raise BookError if a book states a model's token prices so low that the spending caps might not hold.
 
-    It is believed if the list has no higher one. For an unlisted model, it is believed if no key pays for the calls.
+    The book may be a stranger's. Its prices are accepted if `genai-prices` lists no higher ones or, for an unlisted
+    model, if no API key or AWS account pays for the calls.
     """
     for name, model in book.models.items():
         if not model.is_hosted or model.usd_per_million_prompt_tokens is None:

@@ -46,7 +46,7 @@ def _date(day: int) -> date:
 
 
 def time(terms: TermsPart) -> Iterator[str]:
-    """Yield the market's local time unless it is masked, and when a closed market opens."""
+    """Yield the prompt's lines on the market's local time, unless that is masked, and on when a closed market opens."""
     if terms.zone:
         local = datetime.fromtimestamp(terms.asked_at // NS_PER_S, zone_of(terms.zone))
         yield f"Now: {_WEEKDAYS[local.weekday()]} {local:%Y-%m-%d %H:%M} ({terms.zone})"
@@ -55,7 +55,10 @@ def time(terms: TermsPart) -> Iterator[str]:
 
 
 def market(part: ReturnsPart, name: str) -> Iterator[str]:
-    """Yield the instrument's returns beside the market's, which `name` stands for unless it is empty."""
+    """Yield the prompt's lines that compare the instrument's returns with the market's.
+
+    `name` is what the prompt calls the market's benchmark, and may be empty.
+    """
     which = f"the mean of {part.peers} other instruments" if part.peers else name
     yield f"Its return beside the market's{f' ({which})' if which else ''}:"
     for bars, own, other in zip(part.bars, part.own, part.of_market, strict=False):
@@ -68,7 +71,7 @@ def _amount(value: float) -> str:
 
 
 def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
-    """Yield a line for the figures of each period and publication."""
+    """Yield the prompt's lines on reported figures, such as earnings: one for each period and time of publication."""
     lines: dict[str, list[str]] = {}
     for each in parts:
         period, day = _PERIODS[each.period], each.about // NS_PER_DAY
@@ -84,7 +87,7 @@ def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
 
 
 def indicators(price: PricePart | None, terms: TermsPart) -> Iterator[str]:
-    """Yield the book's own indicators, with their periods if those are known."""
+    """Yield the prompt's lines on the EMAs, RSI, ATR, volatility and drawdown; none if there is no price."""
     if price is None:
         return
     yield f"Indicators on bars of {_length(terms.bar_s)}:" if terms.bar_s else "Indicators:"
@@ -102,7 +105,7 @@ def indicators(price: PricePart | None, terms: TermsPart) -> Iterator[str]:
 
 
 def horizon(terms: TermsPart) -> Iterator[str]:
-    """Yield how long a vote counts, and how it is scored."""
+    """Yield the prompt's line on how long a vote stays in force and when it is scored."""
     slower = terms.bar_s > 60 * terms.every_min
     unless = f", or {_length(terms.bar_s)} if no price arrives between two bars" if slower else ""
     if terms.horizon_min:
@@ -118,14 +121,14 @@ def horizon(terms: TermsPart) -> Iterator[str]:
 
 
 def costs(terms: TermsPart) -> Iterator[str]:
-    """Yield what a trade costs, and what a SELL can do."""
+    """Yield the prompt's line on the cost of a round trip and on short selling, if the cost is known."""
     if terms.round_trip_bps is not None:
         shorts = "Short positions are allowed." if terms.shortable else "It cannot be sold short."
         yield f"Costs: {number(terms.round_trip_bps / 100)} % to enter and leave, plus slippage. {shorts}"
 
 
 def rule(terms: TermsPart) -> Iterator[str]:
-    """Yield the side of the book's rule."""
+    """Yield the prompt's line with the current signal of the book's rule, if there is one."""
     if terms.rule:
         yield f"Signal of our mechanical rule: {terms.rule}. Judge for yourself."
 
@@ -147,7 +150,7 @@ def candles(part: CandlesPart, name: str) -> Iterator[str]:
 
 
 def account(part: AccountPart | None, price: PricePart | None) -> Iterator[str]:
-    """Yield the position and the account."""
+    """Yield the prompt's lines on the position in the instrument, and on the account's equity and cash."""
     if part is None or price is None:
         return
     if part.entry_price:

@@ -98,7 +98,10 @@ def with_results(prompt: Rendered, steps: Iterable[ToolCalled]) -> Rendered:
 
 
 def tokens_by_part(request: Question) -> Counter[str]:
-    """Return the likely tokens of a prompt, by part. Single numbers count with the words around them."""
+    """Estimate how many tokens each section of a question's prompt takes.
+
+    The fixed wording, with the single numbers in it, is counted under `instruction and wording`.
+    """
     parts, shown = Counter[str](), as_shown(request)
     for name, text in _portfolio_pieces(shown) if symbols_of(shown) else _pieces(shown):
         parts[name] += likely_tokens(text) if name else 0
@@ -107,7 +110,11 @@ def tokens_by_part(request: Question) -> Counter[str]:
 
 
 def likely_tokens(text: str) -> int:
-    """Return an estimate of a text's tokens: one for up to three digits, or a mark after them, or four other bytes."""
+    """Estimate the number of tokens in a text, without a tokenizer.
+
+    Up to three digits are one token, and so is a point, comma or line break after a digit. The rest counts as one token
+    per four bytes.
+    """
     prose, numbers = re.subn(r"\d{1,3}|(?<=\d)[.,\n]", "", text)
     return numbers + len(prose.encode("utf-8", "surrogatepass")) // 4
 

@@ -143,11 +143,13 @@ def reply_of(
     charged_usd: Decimal = NOTHING,
     in_chat: bool = False,
 ) -> Reply:
-    """Return the reply if the model called our tool exactly once, or wrote a text. Raises CallError otherwise.
+    """Build a `Reply` from a provider's response.
 
-    `calls` has the name and input of each tool call, and `tokens` the counts of prompt and reply. `stop` and `version`
-    are as the service reports them, and `refused` is whether the model itself reports a refusal. `cached` has the
-    counts of `Cached`, which may be UNKNOWN. `in_chat`, any reply is returned, as a `Turn`.
+    Raises CallError unless the model called the answer tool exactly once, or wrote a text. `calls` has the name and
+    input of each tool call, and `tokens` the counts of prompt and reply. `stop` (why the reply ended) and `version` (of
+    the model) are as the service reports them, and `refused` is whether the model itself reports a refusal. `cached`
+    has the counts of `Cached`, which may be UNKNOWN. With `in_chat`, any reply is accepted, and its text is a `Turn` in
+    JSON.
     """
     said = [*filter(None, map(without_thinking, texts))]
     text, stop = "\n".join([*said, *(each for _, each in calls)]), name_of(stop)
@@ -220,7 +222,11 @@ def parameters_sha256(settings: ModelSettings) -> str:
 
 
 def parameters_in(book: Book, name: str) -> str:
-    """Return `parameters_sha256` of a book's voter. If it takes steps, that covers its models and what tools show."""
+    """Return the digest of the settings that influence the answers of a book's voter; see `parameters_sha256`.
+
+    For a voter that calls tools or other models, it also covers those models, and the book's settings that decide what
+    the tools return.
+    """
     settings = book.models[name]
     own = parameters_sha256(settings)
     if not settings.takes_steps:
@@ -234,7 +240,7 @@ def parameters_in(book: Book, name: str) -> str:
 
 
 def as_dict(value: object) -> dict[str, Any]:
-    """Return a part of a response that should be an object, or an empty one."""
+    """Return `value` if it is a dict, and otherwise an empty dict."""
     return value if isinstance(value, dict) else {}
 
 

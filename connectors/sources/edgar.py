@@ -150,7 +150,11 @@ class Edgar:
         raise NotFoundError(f"{SOURCE} lists no company with the ticker {symbol}; check it, or give the company's CIK")
 
     def filings(self, company: Company, since_ns: int, until_ns: int) -> Found[NewsPublished]:
-        """Return the `FORMS` and their amendments as news without keys, with the beginning of any press release."""
+        """Return a company's filings of the types in `FORMS`, and their amendments, as news events with empty keys.
+
+        A filing counts if EDGAR accepted it from `since_ns` to before `until_ns`. Its text is the beginning of its
+        press release, if it has one.
+        """
         events = []
         for accession, filed, form, items in self._listed(company, *_days(since_ns, until_ns)):
             if since_ns <= (at := self._known_at(company, accession, filed)) < until_ns:

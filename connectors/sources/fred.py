@@ -36,9 +36,10 @@ class Fred:
         self._service, self._id = Service("FRED", 60 / 110, ["FRED_API_KEY"]), series_id  # it allows 120 a minute
 
     def fetch(self, since_ns: int, until_ns: int) -> Found[SeriesPublished]:
-        """Return what became known from `since_ns` to before `until_ns`. Raises FeedError.
+        """Return the values and revisions that FRED published from `since_ns` to before `until_ns`.
 
-        A vintage has no time of day, so it is known when its day has ended in St. Louis.
+        Raises FeedError. FRED gives no time of day, so a value counts as known when its day of publication has ended in
+        St. Louis.
         """
         # FRED dates all older vintages to the first day asked for, so that day must end before the span.
         first, last = time_at(since_ns, _ST_LOUIS).date() - 2 * _DAY, time_at(until_ns, _ST_LOUIS).date() - _DAY

@@ -28,7 +28,7 @@ from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
 
 
 class Subject(NamedTuple):
-    """What the news is about."""
+    """The stock or coin about which news is fetched."""
 
     symbol: str
     """The ticker, such as `NVDA` or `BTC`."""
@@ -45,7 +45,10 @@ class NewsSource(Protocol):
     def __init__(self, subject: Subject) -> None: ...
 
     def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
-        """Return the articles from `since_ns` to before `until_ns`, oldest first, without keys. Raises FeedError."""
+        """Return the articles from `since_ns` to before `until_ns`, oldest first, as events whose `key` is still empty.
+
+        Raises FeedError.
+        """
 
 
 def _found(
@@ -86,7 +89,10 @@ class Alpaca:
         self._client = ccxt.alpaca({"apiKey": key, "secret": secret, **session})
 
     def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
-        """Return a span's articles. A revised one may be known only after the span."""
+        """Return the articles from `since_ns` to before `until_ns`.
+
+        An article is observed at its last revision, which may lie after `until_ns`.
+        """
         return _found(
             news_event(
                 ns_of(each.created_at),
@@ -153,7 +159,7 @@ class Finnhub:
         self._client._session = self._service  # noqa: SLF001 - its own session puts the key into every address
 
     def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
-        """Return a span's articles."""
+        """Return the articles that became known from `since_ns` to before `until_ns`."""
         answers = dict(self._answers(time_at(since_ns, NEW_YORK).date(), time_at(until_ns - 1).date()))
         articles = [each for answer in answers.values() for each in answer]
         events = [each.event() for each in articles if EARLIEST_NS < each.datetime * NS_PER_S < LATEST_NS]
@@ -222,7 +228,7 @@ class Gdelt:
         self._named = re.compile(rf"\b((?i:{first_word})|{re.escape(subject.symbol)})\b")
 
     def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
-        """Return a span's headlines that name the subject. After a full response, ask again from its last batch."""
+        """Return the headlines from `since_ns` to before `until_ns` that contain the name of the stock or coin."""
         seen, capped, at = dict[str, NewsPublished](), [], since_ns - self.BATCH_NS
         while at < until_ns - self.BATCH_NS:
             page = self._page(at, until_ns)

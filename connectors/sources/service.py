@@ -45,7 +45,7 @@ E_co = TypeVar("E_co", bound=Event, covariant=True)
 
 
 class Found(NamedTuple, Generic[E_co]):
-    """What a source has for a span of time."""
+    """The events that a data source has returned for a span of time, and notes on what is missing from them."""
 
     events: Sequence[E_co]
     capped: tuple[date, ...] = ()
@@ -103,7 +103,10 @@ class Service(requests.Session):
         return FeedError(f"{self.name} sent an unexpected response ({self._shown(text)}); try again later")
 
     def status_of(self, response: requests.Response) -> int:
-        """Return the HTTP status that a response amounts to."""
+        """Return a response's HTTP status.
+
+        A subclass overrides this if its service reports errors under another status.
+        """
         return response.status_code
 
     def _attempt(self, method: str, url: str, **options: Any) -> requests.Response:  # noqa: ANN401 - as above
@@ -160,24 +163,27 @@ def time_at(at_ns: int, zone: tzinfo = UTC) -> datetime:
 
 
 def ns_of(at: datetime) -> int:
-    """Return a time that has a zone in ns, to the second."""
+    """Convert a datetime with a time zone to Unix time in ns, without the fraction of its second."""
     return int(at.timestamp()) * NS_PER_S
 
 
 def ns_on(day: date, hour: int = 0, zone: tzinfo = UTC) -> int:
-    """Return a full hour of a day in ns."""
+    """Return the Unix time in ns at which the clock in `zone` shows a full hour on a day."""
     return ns_of(datetime(day.year, day.month, day.day, hour, tzinfo=zone))
 
 
 def news_event(occurred_at: int, observed_at: int, **texts: str) -> NewsPublished:
-    """Return an article without a key, as plain text within the limits of its fields."""
+    """Build a news event with an empty key from fields such as `title`, stripped of HTML and cut to their limits."""
     texts |= {name: plain_text(texts.get(name, "")) for name in ("source", "title", "text")}
     fields: dict[str, Any] = {name: tidied(name, value).strip() for name, value in texts.items()}
     return NewsPublished(key="", occurred_at=occurred_at, observed_at=max(occurred_at, observed_at), **fields)
 
 
 def series_event(key: str, name: str, about: date, observed_at: int, reading: float) -> SeriesPublished:
-    """Return a number about a day. A revision has an id of its own."""
+    """Build the event that publishes `reading` as the value of the series `name` for the date `about`.
+
+    Its id includes `observed_at`, so a revision has an id of its own.
+    """
     id_ = f"{key}/{name}/{about}/{observed_at}"
     return SeriesPublished(
         id=id_, key=key, occurred_at=ns_on(about), observed_at=observed_at, name=name, reading=reading
@@ -185,7 +191,10 @@ def series_event(key: str, name: str, about: date, observed_at: int, reading: fl
 
 
 def numbers_within(events: Iterable[SeriesPublished], since_ns: int, until_ns: int) -> Found[SeriesPublished]:
-    """Return the numbers that became known in a span, in that order, without those whose date no event can have."""
+    """Return the series events that were observed from `since_ns` to before `until_ns`, in that order.
+
+    Events dated before 1971, or after their own publication, are left out and noted in the result.
+    """
     within = [each for each in events if since_ns <= each.observed_at < until_ns]
     valid = [each for each in within if EARLIEST_NS < each.occurred_at <= each.observed_at]
     left_out = ("dated before 1971, or after its publication",) * (len(within) - len(valid))

@@ -43,7 +43,7 @@ PER_SHARE = ("eps_diluted",)
 
 
 class Fact(Struct, frozen=True):
-    """A number in a filing, under EDGAR's names. Its `fy` and `fp` describe the filing and not the number."""
+    """One number in a company's filing, with the field names of EDGAR's XBRL API."""
 
     end: date
     val: float

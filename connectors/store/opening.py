@@ -19,9 +19,10 @@ def open_store(where: str) -> Store:
 
 
 def apply_policy(where: str, policy: Policy) -> list[str]:
-    """Write as much of a lake's policy as its store supports, and return a line for each feature that it lacks.
+    """Save the storage policy (encryption, retention, tiering) of the lake at `where`, as far as its store supports it.
 
-    Raises StoreError if it lacks the policy's lock or KMS key; `lake.json` is unchanged then.
+    Return a line for each unsupported feature. Raises StoreError, and leaves `lake.json` unchanged, if the store cannot
+    provide the policy's lock or KMS key.
     """
     if policy.kms_key and policy.encryption != "aws:kms":
         raise StoreError(f"{where}: a KMS key needs the encryption aws:kms")

@@ -75,7 +75,10 @@ class Store(Protocol):
 
 
 def checked(where: str, key: str) -> str:
-    """Return the key unchanged. Raises StoreError if it is not valid in every kind of store."""
+    """Return an object's key unchanged.
+
+    Raises StoreError, which names the store `where`, unless it is valid in every store.
+    """
     if not _NO_NAMES.isdisjoint(key.split("/")):
         raise StoreError(f"{where}: {key!r} is not a valid object key")
     return key

@@ -141,7 +141,10 @@ class S3Store:
         return self._body(key, {})
 
     def read(self, key: str, start: int, size: int, tag: str = "") -> bytes:
-        """See `Store.read`. With a tag, raises StoreError if the object has changed since that listing."""
+        """Return `size` bytes of an object from `start` on, or fewer at its end.
+
+        Raises StoreError if the object does not exist, or if an ETag is given as `tag` and the object no longer has it.
+        """
         options = {"Range": f"bytes={start}-{start + max(size, 1) - 1}"} | ({"IfMatch": tag} if tag else {})
         data = self._body(key, options)
         if data is None:
@@ -320,7 +323,7 @@ def _reason(error: Exception, endpoint: str) -> str:
 
 
 class BucketSetup(S3Store):
-    """A bucket, as its administrator uses it.
+    """Applies a lake's policy of encryption, retention and tiering to an S3 bucket.
 
     Services that are compatible with S3 refuse some features, and accept others without applying them. So each feature
     is tried and read back. A missing default is reported; a missing lock or KMS key, which the user asked for, is an

@@ -46,7 +46,7 @@ class _LateError(Exception):
 
 
 def exact(number: object) -> Decimal:
-    """Return a number from ccxt. Raises ArithmeticError if it is missing or not finite."""
+    """Convert a number from ccxt to a Decimal. Raises ArithmeticError if it is missing or not finite."""
     value = Decimal(str(number))
     if not value.is_finite():
         raise ArithmeticError(f"{number} is not a number")
@@ -115,9 +115,10 @@ class Client:
 
     @contextmanager
     def placing(self, placements: Sequence[Placement], timeout_s: float) -> Iterator[None]:
-        """Within the block, send nothing after `send_by` and no order without its client id.
+        """Guard the requests within the block that place these orders, and let them bypass the rate limiter.
 
-        Unless it is 0, `timeout_s` limits the wait for the order's answer, though not for a connection.
+        Nothing is sent after the orders' deadline `send_by`, and no order without its client id. Unless it is 0,
+        `timeout_s` limits the wait for the order's answer, though not for a connection.
         """
         self._placing, self._statuses, self._timeout_s = placements, [], timeout_s
         try:
@@ -132,7 +133,7 @@ class Client:
         return bool(self._statuses)
 
     def refusal(self, error: Exception) -> Refusal | None:
-        """Return the refusal that an error within `placing` proves, or None if the order may exist."""
+        """Return why an order was not placed, if an error within `placing` proves that; None if the order may exist."""
         if self._statuses and not self._was_refused(error):
             return None
         reason = self.describe(error)

@@ -27,7 +27,11 @@ _logger = logging.getLogger(__name__)
 async def follow(
     client: Client, turn: Semaphore, stopping: Event, connect: Callable[[], Any], on_trade: Callable[[str], None]
 ) -> None:
-    """Pass on the symbol of each trade until `stopping` is set. `connect` returns a new `streaming` exchange."""
+    """Call `on_trade` with the symbol of each of the account's fills, heard by WebSocket, until `stopping` is set.
+
+    After a failure, wait and reconnect. `connect` returns a new `streaming` exchange, and is called with `turn`, the
+    lock on `client`, held.
+    """
 
     async def watch() -> None:
         with turn:
@@ -51,7 +55,11 @@ async def follow(
 
 
 def streaming(client: Client, turn: Semaphore, listings: list[dict[str, Any]]) -> Any:  # noqa: ANN401 - ccxt's class
-    """Return the exchange in ccxt.pro. It asks for tokens through `client`, to share its nonces and rate limit."""
+    """Return the ccxt.pro (WebSocket) counterpart of a client's exchange, with `listings` as its markets.
+
+    Its REST requests, such as those for tokens, go through `client` with the lock `turn` held, so that both share
+    nonces and the rate limit.
+    """
     plain = client.exchange
     exchange = getattr(ccxt.pro, plain.id)({name: getattr(plain, name) for name in _SHARED})
     exchange.options["watchPositions"] = {"fetchPositionsSnapshot": False}

@@ -27,7 +27,7 @@ NARROW_BAND = Decimal("0.003")
 
 
 class Call(NamedTuple):
-    """A request, and where its answer has the rows."""
+    """Describes a request to an exchange: its endpoint, its parameters, and where the response has the results."""
 
     method: str
     """ccxt's name of the endpoint."""

@@ -114,7 +114,7 @@ class IbVenue(Venue):
         return Access(can_trade=None, can_withdraw=False, clock_skew_ms=(at_s - self._clock() // NS_PER_S) * 1000)
 
     def markets(self) -> list[Market]:
-        """Return the trading filters. Commissions are not a share of the value, so there are no rates."""
+        """Return each instrument's trading filters. Fee rates are left out: IB does not charge a share of the value."""
         self._details = self._read_details()
         return [
             Market(
@@ -151,7 +151,10 @@ class IbVenue(Venue):
         return Quote(instrument=instrument, bid=found[BID], ask=found[ASK])
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
-        """Send an order, or an OCA group. IB takes a group order by order, so the target alone may be rejected."""
+        """Send one order, or a stop and a take-profit as a one-cancels-all group.
+
+        IB accepts a group order by order, so the take-profit alone may be rejected.
+        """
         first, *others = sorted(placements, key=lambda each: each.order_type != "stop")
         group = first.id if others else ""
         head = self._send(first, group)
@@ -203,13 +206,14 @@ class IbVenue(Venue):
         return _report(placement, fills[0].permId, filled, "Filled" if filled >= placement.quantity else "Cancelled")
 
     def client_id(self, instrument: str, venue_order: str) -> str:
-        """Return the reference on an order's executions."""
+        """Return the client id of an order from its executions, or an empty string if it has none."""
         return next((each.orderRef for each, _ in self._executions(instrument) if str(each.permId) == venue_order), "")
 
     def open_orders(self, instrument: str) -> list[OrderReport]:
-        """Return the account's open orders, those of other clients and manual ones included.
+        """Return the account's open orders in an instrument, including manual ones and those of other clients.
 
-        A message that was dropped or has an unknown status fails this call for its instrument, and no placement.
+        Raises UnreadableError if TWS sent an unreadable message or an unknown status that may concern this instrument.
+        Such a message does not make `place` fail.
         """
         found = [report for _, report in self._open() if (report.instrument, report.status) == (instrument, "open")]
         unknown = [each for each in self._tws.dropped if instrument in self._named(each) or not self._named(each)]
@@ -235,7 +239,10 @@ class IbVenue(Venue):
         return read_trades(rows, lambda row: self.trade_of(row, instrument))
 
     def trade_of(self, row: tuple[Any, Any, int] | str, instrument: str) -> TradeReport:
-        """Read an execution with its commission report and its time. A text is a message that was dropped."""
+        """Convert an execution, its commission report and its time in ns to a `TradeReport`.
+
+        Raises ValueError if the side is unknown, or if `row` is a string, which stands for an unreadable message.
+        """
         if isinstance(row, str) or row[0].side not in SIDES:
             raise self._unreadable(row)
         execution, fee, at = row

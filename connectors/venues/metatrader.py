@@ -205,7 +205,10 @@ class MetaTraderVenue(Venue):
             raise VenueError(f"MetaTrader did not cancel {placement.id}: {result['retcode']} {result['comment']}")
 
     def find(self, placement: Placement) -> OrderReport | None:
-        """Search open orders, then the history, by magic number."""
+        """Look up an order among the open orders and then in the history, or return None.
+
+        It is identified by its magic number, which is a hash of its client id.
+        """
         magic = _magic(placement.id)
         for query in (("orders_get",), ("history_orders_get", *self._span(placement.send_by))):
             if orders := [each for each in self._call(*query) if each["magic"] == magic]:
@@ -215,7 +218,7 @@ class MetaTraderVenue(Venue):
         return None
 
     def client_id(self, instrument: str, venue_order: str) -> str:
-        """Search the open orders, then the history, by ticket."""
+        """Return the client id of the order with the ticket `venue_order`, or an empty string if it is unknown."""
         orders = (*self._call("orders_get"), *self._call("history_orders_get", *self._span(0)))
         return next((self._report(each, is_open=False).id for each in orders if str(each["ticket"]) == venue_order), "")
 
@@ -225,13 +228,19 @@ class MetaTraderVenue(Venue):
         return [self._report(each, is_open=True) for each in orders if each["symbol"] == _symbol(instrument)]
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
-        """Return the deals. Swaps are charged on the deal that closes a position, so they count as its fee."""
+        """Return the account's trades in an instrument since `since`, in ns.
+
+        Swaps are charged on the trade that closes a position, so they count as its fee.
+        """
         currency = self._call("account_info")["currency"]
         deals = self._call("history_deals_get", *self._span(since))
         return read_trades(deals, lambda deal: self.trade_of(deal, instrument, since, currency))
 
     def trade_of(self, deal: dict[str, Any], instrument: str, since: int, currency: str) -> TradeReport | None:
-        """Return a deal if it is a trade in an instrument from a time on."""
+        """Convert a MetaTrader deal to a `TradeReport` with its fee in `currency`.
+
+        Return None unless it is a buy or a sell of `instrument` at or after `since`, in ns.
+        """
         is_trade = deal["symbol"] == _symbol(instrument) and deal["type"] in {0, 1}
         if not is_trade or self._utc(deal["time_msc"] + 1) <= since:
             return None

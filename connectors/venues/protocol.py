@@ -78,11 +78,17 @@ class Venue(Protocol):
         """Ask the venue to cancel an order, even one that has already ended. Call `find` to learn the outcome."""
 
     def amend(self, placement: Placement) -> None:
-        """Ask for a stop's new quantity and trigger, if the market `amends_stops`. Only `find` shows the outcome."""
+        """Ask the venue to change a working stop's quantity and trigger price, if the market `amends_stops`.
+
+        Call `find` to learn the outcome.
+        """
         return
 
     def listen(self, turn: Semaphore, stopping: Event) -> None:
-        """Follow the account's WebSocket, if any, in a second thread. Whoever calls another method holds `turn`."""
+        """Listen to the account's WebSocket, if any, until `stopping` is set; `pushed` returns what was heard.
+
+        This runs in a second thread. `turn` is the lock that the caller of any other method holds.
+        """
         return
 
     def pushed(self) -> tuple[str, ...]:

@@ -74,7 +74,10 @@ class Tws:
         return self._inbox.messages
 
     def begin(self) -> Any:  # noqa: ANN401
-        """Return a client whose connection has just been seen to work, with older messages discarded."""
+        """Start an exchange of messages: check the connection, reconnect if needed, and discard older messages.
+
+        Return the ib_async client on which to send the requests. Raises VenueError if TWS or IB cannot be reached.
+        """
         asyncio.set_event_loop(self._runner.get_loop())  # ib_async looks for it even to send
         if self._client is not None:
             with suppress(VenueError):  # TWS restarts every day
@@ -88,7 +91,7 @@ class Tws:
         return self._client
 
     def flush(self, timeout_s: float = TIMEOUT_S) -> Messages:
-        """Make one round trip, and return the messages since `begin`."""
+        """Send TWS a trivial request and wait for its answer. Return all messages received since `begin`."""
         self._inbox.messages.pop("nextValidId", None)
         if self._client.isReady():
             self._client.reqIds(1)
@@ -101,7 +104,11 @@ class Tws:
         is_enough: Callable[[Messages], bool] = lambda _: False,
         timeout_s: float = TIMEOUT_S,
     ) -> Messages:
-        """Wait for the message that ends the answer to a query, or until enough of the answer has come."""
+        """Wait for the answer to a query, and return all messages received since `begin`.
+
+        The answer is complete when a message of the type `end` arrives for the id `request`, when `is_enough` returns
+        true, or when TWS knows no such contract. Raises VenueError on a timeout, or if TWS reports a failure.
+        """
 
         def has_ended(messages: Messages) -> bool:
             for about, code, text, _ in messages.get("error", ()):

@@ -25,10 +25,11 @@ Q = TypeVar("Q", bound=Question)
 
 
 def by_symbol(question: Q) -> dict[str, Q]:
-    """Return a question per instrument under the name that a model knows it by; none unless it is about a portfolio.
+    """Split a question about a portfolio into one per instrument, keyed by the symbol that the model is shown.
 
-    A mask numbers the instruments anew for each question, because their order would give them away. All voters and both
-    rounds share these numbers, so that one voter's reasons make sense to another.
+    The result is empty for any other question. In an anonymized question, the symbols are `ASSET1`, `ASSET2` and so on,
+    shuffled for each question because their order would give them away. All voters and both rounds share these numbers,
+    so that one voter's reasons make sense to another.
     """
     if question.instrument != PORTFOLIO:
         return {}

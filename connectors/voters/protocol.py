@@ -71,7 +71,7 @@ class Voter(Protocol):
 
 
 def computed(opinion: Opinion) -> Answer:
-    """Return the answer of an offline voter."""
+    """Wrap an opinion in the `Answer` of a voter that calls no model, and so costs nothing."""
     return Answer(said=opinion, reply_sha256=sha256(encode(opinion)).hexdigest())
 
 

@@ -27,7 +27,7 @@ HORIZON_MS = 4 * 3_600_000
 
 
 class TrendVoter:
-    """Votes for the trend."""
+    """Votes for the trend that the fast and slow EMA show, unless the RSI is extreme or the price has just turned."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         price = None

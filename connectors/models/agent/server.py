@@ -149,7 +149,10 @@ def _mcp(session: Session, body: bytes) -> bytes:
 
 @contextmanager
 def serving(session: Session) -> Iterator[dict[str, str]]:
-    """Serve a session on this machine, and yield the environment variables by which its program finds it."""
+    """Serve chat completions and MCP tools on localhost to an agent's program, for the one question of `session`.
+
+    Yield the environment variables that point the program at this server.
+    """
     with _Server(("127.0.0.1", 0), _Handler) as server:
         server.session, server.key = session, secrets.token_hex(24)
         host = f"127.0.0.1:{server.server_address[1]}"

@@ -46,7 +46,11 @@ class Replies:
         self.by_key: dict[tuple[str, ...], list[ModelCallEnded]] = {}
 
     def add(self, call: ModelCallStarted | ModelCallEnded) -> None:
-        """Take the next event of a cassette. A reply that was too long for its event is not kept."""
+        """Store a recorded model call for reuse.
+
+        Pass the start and end events of a cassette's calls in order. Only answered calls within a session are kept, and
+        none whose reply was truncated in its event.
+        """
         if isinstance(call, ModelCallStarted):
             if call.session:
                 self._open[call.id] = call.model, call.prompt_sha256, call.parameters_sha256, call.sent_sha256
@@ -151,7 +155,10 @@ class Session:
         self.recorded.append(called)
 
     def tool(self, name: str, arguments: str) -> tuple[str, bool]:
-        """Return the result of a tool, and whether it is an error."""
+        """Run and record a voter's call of the tool `name` with JSON `arguments`.
+
+        Return its result, and whether it failed.
+        """
         with self._step("tool") as number:
             try:
                 rows = self.means.lookup(self.request, query_of(name, arguments, self.means.settings.tool_names))
@@ -165,7 +172,7 @@ class Session:
     def refusal(
         self, what: Literal["network", "request"], arguments: str, status: HTTPStatus, reason: str
     ) -> StepError:
-        """Record an attempt that is not allowed, and return its error."""
+        """Record that an agent tried to reach the network or sent an invalid request, and return the error for it."""
         with self._step("tool") as number:
             self._record(number, what, arguments, f"refused: {reason}")
             if what == "request":
@@ -173,7 +180,10 @@ class Session:
         return StepError(status, reason)
 
     def chat(self, chat: Chat) -> Reply:
-        """Return a model's reply, recorded or paid for. Its text is a `Turn`."""
+        """Return a model's reply to a conversation: a recorded one if there is one, or else that of a new, paid call.
+
+        The reply's text is a `Turn` in JSON.
+        """
         client, chat = self.means.clients[chat.model], replace(chat, stream=None, stream_options=None, user=None)
         key = self.request.model, self.request.prompt_sha256, client.parameters, (sent := chat.sha256)
         with self._step("model") as number:
@@ -216,7 +226,10 @@ class Session:
         raise StepError(HTTPStatus.SERVICE_UNAVAILABLE if error.may_retry else HTTPStatus.BAD_REQUEST, error.detail)
 
     def read_chat(self, body: bytes) -> Chat:
-        """Read a program's request."""
+        """Parse the body of an agent's request for a chat completion.
+
+        Raises StepError if it is invalid, or names a model that the agent may not use.
+        """
         try:
             chat = msgspec.json.decode(body, type=Chat)
             if chat.model in self.means.clients:
@@ -232,7 +245,11 @@ class Session:
         return [each for column in zip(*self._quoted, strict=True) for each in column]
 
     def end(self, answer: Answer) -> Answer:
-        """Wait for the steps under way, and add their cost to an answer. Raises QuorumError if data or log failed."""
+        """End the session once its running calls have finished, and return `answer` with their tokens and cost added.
+
+        If a call has failed for the budget or a provider, that failure replaces the opinion. Raises QuorumError if data
+        could not be read or an event could not be logged.
+        """
         with self._changed:
             self.until = 0.0
             self._changed.wait_for(lambda: not self._under_way)

@@ -43,7 +43,7 @@ _INHERITED = ("PATH", "LANG", "LC_ALL", "LD_LIBRARY_PATH")
 
 
 class SteppingVoter(ABC):
-    """Answers each question in a session of its own."""
+    """Base class of the voters that call tools or models before they answer. Each question gets a new `Session`."""
 
     def __init__(self, means: Means) -> None:
         self._means = means

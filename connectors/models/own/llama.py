@@ -86,7 +86,10 @@ class LlamaVoter:
         return replace(answer, model_version=name_of(str(self._weights)))
 
     def read(self, prompt: str) -> Reading:
-        """Return the probabilities of the votes after a short prompt. Raises BookError if llama.cpp refuses it."""
+        """Return a trained model's probabilities of BUY, SELL and HOLD as the next token after a `short_prompt`.
+
+        Raises BookError if llama.cpp refuses the prompt.
+        """
         # Without the cache, the last bits of an answer do not depend on the question before it.
         token, prompt_tokens = self._next_token(prompt, n_probs=TOP_TOKENS, temperature=0.0, cache_prompt=False)
         top = [(each["token"], each["logprob"]) for each in token.get("top_logprobs", ())]

@@ -34,7 +34,7 @@ _LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)\S*")
 
 
 def shown(request: Question) -> tuple[PricePart | None, list[str]]:
-    """Return the prices, unless the book's prompt hides them, and the newest texts."""
+    """Return what a trained model reads of a question: its prices (None if the prompt omits them) and newest texts."""
     text = next(part.text for part in request.prompt if isinstance(part, InstructionPart))
     slots = {slot.name for slot in slots_of(text)}
     price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
@@ -55,7 +55,10 @@ def short_prompt(price: PricePart | None, texts: Sequence[str]) -> str:
 
 
 def chances_of(logprobs: Iterable[tuple[str, float]]) -> dict[Action, float]:
-    """Return the probability of each action, given that the answer is a vote; empty if no vote is among the tokens."""
+    """Convert pairs of token and log probability to probabilities of BUY, SELL and HOLD that add up to 1.
+
+    The result is empty if none of the three is among the tokens.
+    """
     found = dict(logprobs)
     weights = {action: exp(found[token]) if token in found else 0.0 for action, token in VOTES.items()}
     total = sum(weights.values())

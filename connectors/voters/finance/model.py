@@ -15,7 +15,7 @@ WEIGHTS = "weights.tsv"
 
 @cache
 def weights() -> Weights:
-    """Read the weights."""
+    """Read the bullish and bearish weights of the `finance` voter's features from the file that comes with Quorum."""
     lines = files(__package__).joinpath(WEIGHTS).read_text("utf-8").splitlines()
     rows = (line.split("\t") for line in lines if not line.startswith("#!"))
     return {feature: (int(bullish), int(bearish)) for feature, bullish, bearish in rows}

@@ -39,20 +39,23 @@ def words(text: str) -> list[str]:
 
 @lru_cache(CACHED_WORDS)
 def pieces(word: str) -> tuple[int, ...]:
-    """Return the rows of a word's fragments. `<` and `>` mark the word's beginning and end."""
+    """Return the indices into the weight table of a word's fragments of three to five characters.
+
+    `<` and `>` are added first, to mark the word's beginning and end.
+    """
     marked = f"<{word}>"
     found = (marked[i : i + size] for size in SIZES for i in range(len(marked) - size + 1))
     return tuple(dict.fromkeys(crc32(piece.encode()) % ROWS for piece in found))
 
 
 def features(text: str) -> list[int]:
-    """Return the rows of a text without duplicates, in a fixed order."""
+    """Return the indices into the weight table of all word fragments in a text, each once, in a fixed order."""
     return list(dict.fromkeys(row for word in words(text) for row in pieces(word)))
 
 
 @cache
 def weights() -> Weights:
-    """Read the weights."""
+    """Read the bullish and bearish weights of the `letters` voter from the file that comes with Quorum."""
     rows = iter_unpack(ROW, files(__package__).joinpath(WEIGHTS).read_bytes())
     return {(row if row < ROWS else BIAS): (bullish, bearish) for row, (bullish, bearish) in enumerate(rows)}
 

@@ -106,9 +106,10 @@ CHECKS: dict[str, tuple[Check, ...]] = {
 
 
 def faults(kind: str, columns: Columns, signed: Callable[[], Mask] | None = None) -> Iterator[tuple[Check, Mask]]:
-    """Yield each check that fails, with the mask of the rows that fail it. Columns are named as in the archive.
+    """Validate columns of market data, and yield each check that fails with the mask of the rows that fail it.
 
-    `signed` returns the rows whose prices may be below zero. By default, none may.
+    `kind` is the type of data, such as `bars`, and columns are named as in the archive. `signed` returns a mask of the
+    rows whose prices may be below zero. By default, none may.
     """
     for check in CHECKS[kind]:
         column = columns[check.field]

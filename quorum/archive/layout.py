@@ -98,7 +98,10 @@ def with_depth(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
 
 
 def joined(tables: Sequence[pa.Table]) -> pa.Table:
-    """Concatenate the rows of files of one kind, with or without `DEPTH`."""
+    """Concatenate tables of one type of data.
+
+    If only some have the column of order-book depth, the others get nulls.
+    """
     has_depth = any(table.schema.get_field_index(DEPTH.name) >= 0 for table in tables)
     return pa.concat_tables(tables, promote_options="default" if has_depth else "none")
 
@@ -134,7 +137,7 @@ def encoded_rows(kind: str, table: pa.Table) -> bytes:
 
 
 def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
-    """Delete the files of a source except those in `keep`."""
+    """Delete the archive's files of one type, such as `bars`, that came from `source`, except the keys in `keep`."""
     store, name = FolderStore(root), f"/{kind}-{source_digest(source)}.parquet"
     for key in {each.key for each in store.list(f"{TOPIC_FOLDERS[kind]}/") if each.key.endswith(name)} - set(keep):
         store.delete(key)

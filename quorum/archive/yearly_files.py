@@ -24,7 +24,7 @@ SHARED = "shared"
 
 
 def shared_file(kind: str) -> str:
-    """Return the name of the shared files of `bars` or `actions`."""
+    """Return the name of the yearly file in which all imports store their daily `bars`, or their `actions`."""
     return f"{kind}-{SHARED}.parquet"
 
 

@@ -105,7 +105,7 @@ class Venue:
         await self._exchange.close()
 
     def facts(self) -> Facts:
-        """Return what the exchange's list of markets says about this one."""
+        """Return the market's kind, currency, lot size, tick size and other terms, as the exchange lists them."""
         market = self._exchange.markets[self.symbol]
         steps = (market["precision"] or {}) if self._exchange.precisionMode == ccxt.TICK_SIZE else {}
         numbers = {
@@ -125,7 +125,7 @@ class Venue:
         )
 
     def check(self, kind: str, timeframe: str) -> None:
-        """Raise VenueError unless such rows of the market can be fetched without losing some."""
+        """Raise VenueError unless this market's data of `kind` (bars, trades or funding) can be fetched in full."""
         known = self._exchange.timeframes or {}
         if kind == "bars" and not (self._exchange.has["fetchOHLCV"] and timeframe in known):
             offered = f"it has {', '.join(known)}" if known else "it offers none"
@@ -150,7 +150,10 @@ class Venue:
         return candles_per_page(self._exchange, self.symbol)
 
     async def candles(self, timeframe: str, opened: int, until: int, step: int) -> list[Candle]:
-        """Return the candles that opened in [opened, until), in ms. Those of another time zone are joined."""
+        """Return the candles of `step` ms that opened in [opened, until), in ms.
+
+        If the exchange aligns this timeframe to a zone other than UTC, they are built from shorter candles.
+        """
         part, part_s = timeframe_within(self._exchange, self.symbol, step // 1000)
         if part and timeframe in traits_of(self._exchange).zoned:
             return joined_candles(await self.candles(part, opened, until, part_s * 1000), step)
@@ -158,7 +161,10 @@ class Venue:
         return await paged_candles(fetch, opened, until, step, self.page)
 
     async def final_until(self, timeframe: str, until_ns: int, interval_ns: int) -> int:
-        """Return the time up to `until_ns` before which every candle that closes is final: old, or with a successor."""
+        """Return the time, at most `until_ns`, before which all closed candles are final and can be stored.
+
+        A candle is final if it closed long enough ago, or if the exchange already has a later one.
+        """
         if until_ns < time.time_ns() - NS_PER_DAY:
             return until_ns
         now = await venue_time(self._exchange, time.time_ns())

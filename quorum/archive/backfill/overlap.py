@@ -25,9 +25,10 @@ SAME_VOLUME = 1 / 3
 
 
 async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) -> str:
-    """Raise ArchiveError if most of the bars differ from the exchange's. A revision changes few, or changes little.
+    """Download the newest stored bars again, and raise ArchiveError if most of them now differ.
 
-    Return why stored bars could not be compared, or an empty string. A failure that may pass raises VenueError.
+    That catches a change of units, prices or hours at the exchange; a mere revision changes few bars, or changes them
+    little. Return why the stored bars could not be compared, or an empty string. A temporary failure raises VenueError.
     """
     if not (stored := _newest(store, request)):
         return ""

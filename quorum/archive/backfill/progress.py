@@ -36,17 +36,17 @@ class BackfillRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def source(self) -> str:
-        """Name of the rows' source. It does not depend on the requested time."""
+        """The name that identifies this download in the archive. It does not depend on the requested time span."""
         return f"backfill|{self.exchange}|{self.symbol}|{self.kind}|{self.timeframe}|{self.instrument}"
 
     @property
     def digest(self) -> str:
-        """Digest of the source in the names of its files."""
+        """The short hash of `source` that appears in the names of this download's files."""
         return source_digest(self.source)
 
 
 class State(msgspec.Struct, kw_only=True):
-    """Content of the state file. Times are ISO 8601 in UTC."""
+    """The saved progress of a download. `whole` lists the completed time spans, as ISO 8601 in UTC."""
 
     source: str
     exchange: str

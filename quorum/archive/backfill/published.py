@@ -58,7 +58,7 @@ class Coverage:
     """Number of items that it did not store, by reason."""
 
     def lines(self) -> list[tuple[str, str]]:
-        """Return the labels and texts of a report."""
+        """Return the summary that is printed after a download, as pairs of label and text."""
         lines = [("rows", f"{self.rows:,} in the requested time; {self.added:,} added")]
         if self.empty_days:
             lines.append(("days without news", _ranges(self.empty_days)))

@@ -69,7 +69,10 @@ class Outcome:
 async def backfill(
     venue: Venue, store: Store, request: BackfillRequest, progress: Progress = lambda _: None
 ) -> Outcome:
-    """Fetch what is missing. Raises VenueError, ArchiveError or StoreError; portions completed by then are kept."""
+    """Download the part of the requested bars, trades or funding rates that the archive does not have yet.
+
+    Raises VenueError, ArchiveError or StoreError; what was completed by then is kept, and a later call resumes.
+    """
     venue.check(request.kind, request.timeframe)
     if request.kind == "bars":  # a span that is recorded as complete is never fetched again
         until_ns = await venue.final_until(request.timeframe, request.until_ns, request.interval_ns)
@@ -94,7 +97,10 @@ async def backfill(
 
 
 def define_market(store: Store, request: BackfillRequest, told: Facts, evidence: Evidence) -> dict[str, Definition]:
-    """Enter a downloaded market into the archive's catalog, with its first file as the sample. Raises QuorumError."""
+    """Add a downloaded instrument to the archive's catalog, and return the updated definitions by id.
+
+    `told` is what the exchange says about it; the rest is inferred from the first downloaded file. Raises QuorumError.
+    """
     kind, root = request.kind, Root.of_store(store)
     starts = (lo for span in CompletedSpans(store, request).spans for lo, _ in portions(span, kind))
     if (first := next((file for at in starts for file in _files(root, request, at)), None)) is None:

@@ -25,7 +25,7 @@ DOWNLOADS = "_downloads"
 
 
 class Stock(NamedTuple):
-    """What a source has of a stock. Each row begins with its local date."""
+    """A stock's downloaded daily bars and corporate actions. Each row begins with its local date."""
 
     currency: str
     bars: list[tuple[Any, ...]]
@@ -101,7 +101,10 @@ def _alpaca_action(kind: str, row: dict[str, Any], *, trades_on: bool) -> tuple[
 
 
 def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> Stock:
-    """Return the days from `since` to before `until`, from `yahoo` or `alpaca`. Raises ArchiveError."""
+    """Download a stock's daily bars and corporate actions from `since` to before `until`.
+
+    `source` is `yahoo` or `alpaca`. Raises ArchiveError if the download fails or has no bars.
+    """
     try:
         stock = (_from_yahoo if source == "yahoo" else _from_alpaca)(symbol, since)
     except ImportError:
@@ -116,7 +119,10 @@ def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> S
 
 
 def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:
-    """Write the files to import. They keep their names, so that a new download replaces the last one."""
+    """Write a stock's bars and corporate actions as CSV files below `root`, and return the paths to import.
+
+    The names depend only on the instrument, so a new download replaces the last one.
+    """
     (root / DOWNLOADS).mkdir(parents=True, exist_ok=True)
     paths = [root / DOWNLOADS / f"{quote(instrument, '@')}_{what}.csv" for what in ("unadjusted", "actions")]
     _write(paths[0], "date open high low close volume", stock.bars)

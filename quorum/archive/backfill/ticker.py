@@ -58,13 +58,13 @@ class Ticker(NamedTuple):
 
     @property
     def market(self) -> Ticker | None:
-        """What models compare it with: SPY for a US stock, and Bitcoin for a coin."""
+        """The benchmark that models compare it with: SPY for a US stock, Bitcoin for a coin, or else None."""
         base = "BTC" if self.is_coin else "SPY" if self.is_us_stock else self.base
         return None if base in (self.base, self.quote) else self._replace(base=base)
 
 
 class Prices(NamedTuple):
-    """What a download of prices has found."""
+    """The result of downloading a ticker's prices: its instrument id, its name and any warnings."""
 
     instrument: str
     name: str

@@ -28,7 +28,7 @@ MAX_FOUND_SKEW_MS = 60_000
 
 @dataclass
 class Batch:
-    """Rows of one kind from one source, and what the import has found out about them."""
+    """The rows of one type, such as bars or trades, from one imported file, with the import's settings and findings."""
 
     settings: Settings
     report: Report
@@ -52,7 +52,7 @@ class Batch:
 
     @property
     def kind(self) -> str:
-        """Kind of the rows."""
+        """The type of the rows, such as `bars`, `trades` or `news`."""
         return self.report.kind
 
     def note(self, text: str) -> None:

@@ -155,7 +155,7 @@ class _OrderBook:
 
 
 def is_recording(data: bytes) -> bool:
-    """Return whether a file is a recording, judging by its first line."""
+    """Return whether a file's first line looks like a recording of Binance's streams: a time, a space and JSON."""
     return re.match(rb"\d+ \{", data) is not None
 
 

@@ -92,7 +92,7 @@ def _check_currency(key: str, symbol: str, facts: Facts) -> None:
 
 
 def known_kind(key: str, batch: Batch) -> str:
-    """Return an instrument's kind if the user or the source tells it, or else ""."""
+    """Return an instrument's kind, such as `stock` or `future`, or "" if it is unknown or only assumed."""
     told = batch.clues[key].facts if key in batch.clues else {}
     kind = of_instrument(key, told | stated_facts(batch.settings.define)).get("kind")
     return kind.value if kind and kind.origin != "assumed" else ""

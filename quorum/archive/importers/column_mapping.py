@@ -54,7 +54,10 @@ Picked = dict[str, pa.ChunkedArray]
 
 
 def pick(table: pa.Table, batch: Batch) -> Picked:
-    """Return a file's columns under our names, and set the batch's kind. Raises ArchiveError if one is missing."""
+    """Work out what a table holds, such as bars or trades, and return its columns under the archive's names.
+
+    That type is stored as the batch's kind. Raises ArchiveError if a required column is missing.
+    """
     wanted, mapping = batch.settings.kind, batch.settings.mapping
     batch.used.add("mapping")
     for field, name in mapping.items():

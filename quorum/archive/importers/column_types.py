@@ -136,7 +136,7 @@ def _iso(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
 
 
 def parsed(column: pa.ChunkedArray, kind: pa.DataType) -> pa.ChunkedArray:
-    """Convert ISO 8601 to dates or timestamps."""
+    """Parse a column of ISO 8601 text as the date or timestamp type `kind`. Invalid values become null."""
     try:
         return pc.cast(column, kind)
     except pa.ArrowInvalid:  # one invalid date, such as 30 February, fails the whole column

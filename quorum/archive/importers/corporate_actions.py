@@ -77,18 +77,22 @@ def distributions(dividends: Floats, gains: Floats) -> Floats:
 
 
 def per_new_share(paid: Floats, ratios: Floats, implied: Floats, slack: Floats) -> Floats:
-    """Convert a dividend on the day of a split to post-split shares, if that matches what Yahoo's adjusted close
-    `implied`.
+    """Return the dividends `paid`, with those on the day of a split converted to post-split shares where needed.
+
+    A dividend is divided by the split's ratio if the result is within `slack` of the dividend that Yahoo's adjusted
+    close has `implied`.
     """
     restated = paid / np.where(ratios > 0, ratios, 1)
     return np.where(np.abs(restated - implied) <= slack, restated, paid)
 
 
 def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
-    """Return which dividends look like data errors: over 10 % of the price, though it fell by under a quarter of them.
+    """Return a mask of the dividends that look like data errors.
 
-    Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its closes by them.
-    It also misdates real ones by a day, so a fall by most of one in the bar before or after counts too.
+    These exceed 10 % of the close `before` the ex-date, although the price fell to the day's `low` by less than a
+    quarter of the dividend. Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its
+    closes by them. It also misdates real ones by a day, so one counts as real if the price fell by three quarters of it
+    in the bar before or after.
     """
     falls = np.concatenate(([0], before - low, [0]))
     return (paid > before / 10) & (falls[1:-1] < paid / 4) & (np.fmax(falls[:-2], falls[2:]) < paid * 0.75)
@@ -169,7 +173,7 @@ def has_no_actions(key: str, batch: Batch) -> bool:
 
 
 def starts_of(days: pa.ChunkedArray, zone: str) -> list[int]:
-    """Return when actions with these ex-dates take effect, in ns."""
+    """Return when actions with these ex-dates take effect, in ns: at midnight in UTC or `zone`, whichever is later."""
     dates = pc.floor_temporal(times(days, "").cast(pa.timestamp("ns")), unit="day")
     return list(pc.max_element_wise(times(dates, ""), times(dates, zone or "UTC")).to_pylist())
 

@@ -36,7 +36,10 @@ CLOCK_CODES = re.compile("%[HIRTcrXs]")
 
 
 def as_iso(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Batch) -> pa.ChunkedArray:
-    """Return times in a form that `times` reads, joined to their time of day. Raises ArchiveError."""
+    """Rewrite a column of dates or times so that `column_types.times` can parse it.
+
+    Raises ArchiveError. `clock` is a separate column with the time of day, if the file has one.
+    """
     form = batch.settings.time_format
     if clock is not None:
         days = pc.replace_substring_regex(_trimmed(column), r"[ T]00:00(:00(\.0+)?)?$", "")
@@ -97,7 +100,10 @@ def _offset(zone: str) -> str:
 
 
 def dates_from_parts(parts: tuple[pa.Array, ...], example: str, batch: Batch) -> pa.Array:
-    """Return the dates in the only order of the three parts that fits all of them. Raises MissingOptionError."""
+    """Build dates from three columns that hold day, month and year in an unknown order, which is inferred.
+
+    Raises MissingOptionError, which quotes `example`, if no order fits all rows or the order stays ambiguous.
+    """
     told = "".join(re.findall("%([dmbBYy])", batch.settings.time_format)).lower().replace("b", "m")
     longest = [pc.max(pc.utf8_length(part)).as_py() for part in parts]
     named = [mostly(part, "^[A-Za-z]") for part in parts]

@@ -25,7 +25,11 @@ HEADER_BYTES, SAMPLE_CELLS = 2_000, 200
 
 
 def as_utf8(data: bytes, stated: str, report: Report) -> tuple[bytes, str]:
-    """Return text as UTF-8, and the encoding that it had instead or "". Raises ArchiveError and UnicodeError."""
+    """Convert a file's content to UTF-8.
+
+    Return it with its original encoding, which is "" if UTF-8 was detected. `stated` is the encoding that the user
+    gave; if it is empty, the encoding is detected. Raises ArchiveError and UnicodeError.
+    """
     if stated:
         try:
             return data.decode(stated).encode().removeprefix(BOM_UTF8), stated

@@ -40,7 +40,10 @@ class Vetting:
         self._bars: list[tuple[Report, set[str], pa.Table]] = []
 
     def add(self, batch: Batch) -> None:
-        """Check a source that has been examined."""
+        """Check one file's validated rows.
+
+        Raises ArchiveError if too many were dropped, or they conflict with an earlier file's.
+        """
         report, table = batch.report, batch.table
         self._used = batch.used | (self._used or set())
         self._check_losses(report)
@@ -63,7 +66,10 @@ class Vetting:
             self._bars.append((report, set(report.keys), own))
 
     def finish(self) -> None:
-        """Check what follows from all sources together, and from the archive's sources that they do not replace."""
+        """Run the checks that need all files.
+
+        Raises ArchiveError if an option went unused, or bars contradict archived ones.
+        """
         if self._used is not None:
             check_used(self._settings, self._used)
         staying = self._previous.bars_besides([report for report, _, _ in self._bars])

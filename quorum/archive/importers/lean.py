@@ -72,13 +72,17 @@ _BID, _ASK = (" ".join(f"{side}_{field}" for field in (*OHLC, "size")) for side 
 
 
 def is_lean(path: Path, table: pa.Table) -> bool:
-    """Return whether a table is LEAN's, judging by its file's name or by its first column."""
+    """Return whether a table comes from a data file of QuantConnect's LEAN, judging by its name or its first column."""
     is_long = path.suffix == ".zip" and table.column_names[0] == "1" and mostly(table[0], r"^\d{8} \d\d:\d\d$")
     return is_long or _OF_DAY.fullmatch(path.name) is not None
 
 
 def pick_lean(path: Path, member: str, table: pa.Table, batch: Batch) -> Picked:
-    """Return the columns of a file in a zip, and set the batch's kind and conventions. Raises ArchiveError."""
+    """Return the columns of a LEAN data file under the archive's names.
+
+    `member` is its name inside the zip at `path`. Also sets the batch's type of data, time zone and price scale. Raises
+    ArchiveError.
+    """
     day = _OF_DAY.fullmatch(path.name)
     security, market, resolution, *_ = path.resolve().parts[-5 if day else -4 :] + ("",) * 3
     if security not in _TYPES or resolution not in _INTERVALS:
@@ -158,7 +162,7 @@ def _unflagged(picked: Picked, batch: Batch) -> Picked:
 
 
 def is_lean_actions(path: Path) -> bool:
-    """Return whether a file is a factor file or a map file, judging by its folder."""
+    """Return whether a file has LEAN's corporate actions: it is a CSV in `factor_files` or `map_files`."""
     return path.suffix == ".csv" and path.resolve().parent.name in ("factor_files", "map_files")
 
 

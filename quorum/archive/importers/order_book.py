@@ -46,7 +46,10 @@ class Levels:
 
 
 def quotes_of_changes(picked: Picked, batch: Batch) -> Picked:
-    """Return a quote for each time at which the wanted levels changed. Raises ArchiveError."""
+    """Rebuild an order book from rows of incremental updates, and return a quote for each change of its top levels.
+
+    `--depth` sets how many levels count. Raises ArchiveError.
+    """
     if "symbol" in picked and len(picked["symbol"].unique()) > 1:
         raise ArchiveError("has the order books of several symbols; import each with --symbol")
     notes = Counter({"changes of the order book": len(picked[ROW])})

@@ -31,7 +31,11 @@ _ANY_LABEL = rf"(?i)^\s*({'|'.join(_LABELS.values())})\s*$"
 
 
 def periods(others: Picked, ends_ns: pa.ChunkedArray, batch: Batch) -> pa.Array:
-    """Return the label of each row's period, or null. Raises ArchiveError at an unknown label among known ones."""
+    """Return a label for the reporting period, such as a quarter, that each row of financial statements covers.
+
+    It is derived from a column of start dates or of labels among `others`, and is null if there is none. `ends_ns` has
+    the periods' ends. Raises ArchiveError at an unknown label among known ones.
+    """
     by_start = ((name, _by_start(each, ends_ns)) for name, each in others.items() if _START.fullmatch(plain(name)))
     by_label = (
         (name, [_label(cell, name) for cell in each.to_pylist()])

@@ -32,7 +32,7 @@ Source = tuple[Report, pa.Table, pa.Table]
 
 
 class PreviousImports:
-    """Reports and files of an archive's sources, kept up to date as sources are replaced."""
+    """Tracks the reports and files that earlier imports left in an archive, and writes new imports in their place."""
 
     def __init__(self, root: Path) -> None:
         """Reads nothing until it is needed."""
@@ -55,13 +55,13 @@ class PreviousImports:
         return [(key, report.interval_ns) for report in reports for key in report.keys if report.interval_ns]
 
     def bars_besides(self, replacing: Sequence[Report]) -> list[Report]:
-        """Return the reports of the sources of bars that stay when these are imported."""
+        """Return the reports of the earlier imports of bars that the new imports in `replacing` do not replace."""
         gone = {name_of(each) for report in replacing for each in (report, *self.versions_of(report))}
         known = self._reports_of("bars").values() if replacing else ()
         return [each for reports in known for each in reports.values() if name_of(each) not in gone]
 
     def tables(self, report: Report, columns: list[str]) -> Iterator[pa.Table]:
-        """Yield some columns of each file of a source."""
+        """Yield the given columns of the archived rows of the import that `report` describes, one table per file."""
         files = self._files_of(report.kind)
         own = files[_stem(report) + ".parquet"]
         for key in sorted(own or files[shared_file(report.kind)]):
@@ -69,7 +69,10 @@ class PreviousImports:
             yield (table if own else table.filter(pc.equal(table["source"], _digest(report)))).select(columns)
 
     def store(self, sources: Iterable[Source], most_bytes: int) -> Iterator[Report]:
-        """Write sources and their reports, and yield these. Daily bars are collected up to a size, to share files."""
+        """Write imported rows and their reports to the archive, and yield each report once it is written.
+
+        Daily bars are buffered up to `most_bytes`, because all imports share one file of them per year.
+        """
         waiting: list[Source] = []
         size = 0
         for report, table, actions in sources:
@@ -174,8 +177,9 @@ def _is_shared(report: Report) -> bool:
 
 
 def name_of(report: Report) -> str:
-    """Return a source's name, which depends on its content and not on its path, so that a file imported twice counts
-    once.
+    """Return the name that identifies an import in the archive: file name, content hash and, except for texts, keys.
+
+    The file's folder is not part of it, so a file that is imported twice counts once.
     """
     keys = report.keys if report.kind in ("bars", "trades", "quotes", "funding", "actions", "series") else []
     return "|".join((report.source, report.source_sha256, *keys))

@@ -111,7 +111,7 @@ def read_table(data: bytes, path: Path, report: Report, encoding: str = "") -> p
 
 
 def with_positions(table: pa.Table) -> pa.Table:
-    """Return a table with the column `ROW`."""
+    """Append the column `ROW`, which numbers a table's rows from 1."""
     return table.append_column(ROW, pa.array(np.arange(1, table.num_rows + 1)))
 
 
@@ -348,7 +348,7 @@ def _rows_in(value: object, depth: int = 3) -> list[Any] | None:
 
 
 def record_table(records: Sequence[dict[str, Any]], rows: Sequence[int]) -> pa.Table:
-    """Return the table of records with their positions in the file."""
+    """Build a table from dicts, one per row, with their positions in the file, `rows`, as the column `ROW`."""
     names = list(dict.fromkeys(name for record in records for name in record if name != ROW))
     arrays = [_array([record.get(name) for record in records]) for name in names]
     return pa.table([*arrays, pa.array(rows, pa.int64())], names=[*names, ROW])

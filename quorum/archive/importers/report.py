@@ -111,7 +111,7 @@ class Report(msgspec.Struct, kw_only=True):
     """The definitions after the import, by key. A stored report lacks them, because the catalog has them."""
 
     def sibling(self, source: str) -> Report:
-        """Return an empty report for another source in the same file."""
+        """Return an empty report for another part of the same file, such as a member of a zip, named `source`."""
         return Report(source=source, path=self.path, source_sha256=self.source_sha256, kind=self.kind)
 
     def drop(self, reason: str, rows: int, example: str) -> None:

@@ -44,7 +44,10 @@ USUAL_BARS, CRASH_FACTOR = 20, 3
 
 
 def measure(batch: Batch) -> None:
-    """Add the statistics of a batch to its report. It must not be empty."""
+    """Add a batch's keys, time span and longest pause to its import report, and for prices the gaps and outliers.
+
+    The batch must not be empty.
+    """
     report, table = batch.report, batch.table
     report.keys = sorted(key for key, _ in by_value(table.select(["key"]), "key"))
     at = shown_times(batch.kind, table)

@@ -175,7 +175,10 @@ def _new_report(path: Path, content: bytes, root: Path, settings: Settings) -> R
 
 
 def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
-    """Return the batches of a file. Raises ArchiveError, which names the file."""
+    """Parse a file into batches of rows, at least one for each file in a zip.
+
+    Writes nothing. Raises ArchiveError, which names the file.
+    """
     named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
     content = _content(path)
     whole = _new_report(path, content, root, settings)

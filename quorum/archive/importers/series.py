@@ -22,7 +22,10 @@ from quorum.schemas.errors import ArchiveError
 
 
 def series_batch(picked: Picked, batch: Batch) -> Batch:
-    """Fill the batch with a row for each number. Raises ArchiveError if there are none."""
+    """Convert a table of dated values, such as earnings, to the batch's rows of series: one row per value.
+
+    Raises ArchiveError if no column has numbers.
+    """
     picked = with_times(of_symbol(picked, batch), batch)
     count, is_for_all = len(picked[ROW]), "symbol" not in picked and not batch.settings.instrument
     keys = pa.repeat(MARKET, count) if is_for_all else instruments(picked, batch, count)[0].dictionary_decode()
@@ -54,7 +57,7 @@ def series_batch(picked: Picked, batch: Batch) -> Batch:
 
 
 def with_ids(table: pa.Table) -> pa.Table:
-    """Return rows of series with their ids. A revision has an id of its own."""
+    """Append the column `id` to rows of series. It includes `observed_at`, so a revised value has an id of its own."""
     parts = (table[name].cast(pa.string()) for name in ("key", "name", "occurred_at", "observed_at"))
     return table.append_column("id", pc.binary_join_element_wise(*parts, "/"))
 

@@ -38,7 +38,7 @@ _OPTIONAL = {
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """See `quorum import --help`. By default, options are inferred from the file if possible."""
+    """The options of an import; see `quorum import --help`. Those left out are inferred from the file if possible."""
 
     kind: Kind = "auto"
     instrument: str = ""
@@ -127,7 +127,7 @@ def parse_interval(text: str) -> int:
 
 
 def check_key(name: str, option: str) -> str:
-    """Return the key unchanged. Raises ArchiveError if it is not valid."""
+    """Return `name` unchanged if it is a valid event key. Otherwise raise ArchiveError, which names the `option`."""
     if not name or len(name) > MAX_NAME_CHARS or re.search(UNPRINTABLE_IN_NAME, name) or name != name.strip():
         raise ArchiveError(f"{option} {name!r}: must be a name of 1 to {MAX_NAME_CHARS} printable characters")
     return name

@@ -68,7 +68,7 @@ def has_texts(table: pa.Table, settings: Settings) -> bool:
 
 
 def flattened(table: pa.Table) -> pa.Table:
-    """Return a table with a column for each nested field, and a row for each of columns such as `Top1` to `Top25`."""
+    """Flatten a table of texts: nested fields become columns, and numbered headlines (`Top1`, `Top2`) become rows."""
     table = table.flatten().flatten().flatten()
     table = table.select(list({name: place for place, name in enumerate(table.column_names)}.values()))
     ranked = [name for name in table.column_names if re.fullmatch(r"(top|news|headline|title)_?\d+", plain(name))]
@@ -78,7 +78,10 @@ def flattened(table: pa.Table) -> pa.Table:
 
 
 def text_columns(table: pa.Table, batch: Batch) -> Named:
-    """Return the columns of a flat table, and set the batch's kind. Raises ArchiveError without texts or times."""
+    """Return which column of a flattened table holds each field of a news item or a post, such as `title`.
+
+    Also sets the batch's kind to `news` or `tweets`. Raises ArchiveError if no column has texts or times.
+    """
     told, listed = batch.settings.mapping, printable(", ".join(name for name in table.column_names if name != ROW))
     batch.used.add("mapping")
     for field, name in told.items():

@@ -72,7 +72,10 @@ def names_texts(start: bytes) -> bool:
 
 
 def json_texts(value: object, depth: int = 0) -> list[Record]:
-    """Return the texts in a JSON value, also from several pages or groups, each with its wrapper's symbol or date."""
+    """Return the records of news items or posts in a JSON value, however an API has wrapped, paged or grouped them.
+
+    Each record inherits the symbol or date of the object around it. `depth` is the current level of recursion.
+    """
     if isinstance(value, list) and depth < MAX_DEPTH:
         return [text for each in value for text in json_texts(each, depth + 1)]
     if not isinstance(value, dict) or depth >= MAX_DEPTH:

@@ -211,9 +211,10 @@ def _weekdays(at: Ints) -> Ints:
 
 
 def bar_times(picked: Picked, written: pa.ChunkedArray, batch: Batch, subject: Subject) -> Picked:
-    """Return the times of bars. They occur when they close, and their number is their opening time.
+    """Return the columns `occurred_at`, `observed_at`, `number` and `interval_ns` of imported bars.
 
-    `written` has the times as the file states them, in ns.
+    A bar occurs when it closes, and its `number` is its opening time. `written` has the times as the file states them,
+    in ns.
     """
     if written.null_count == len(written) and (texts := sample(picked["ts"])):
         raise MissingOptionError(

@@ -14,7 +14,7 @@ SERVER = "server"
 
 
 class Vendor(NamedTuple):
-    """The conventions of a source of files."""
+    """A data vendor's conventions that its files do not state, such as the time zone and the order of day and month."""
 
     name: str = ""
     zone: str = ""

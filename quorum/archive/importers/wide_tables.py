@@ -94,7 +94,10 @@ def symbol_columns(table: pa.Table, time: str) -> list[str]:
 
 
 def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int, batch: Batch) -> pa.Table:
-    """Turn a column for each symbol into rows with a close. Raises ArchiveError if they may hold something else."""
+    """Reshape a table with one column of closes per symbol into one row per symbol and time.
+
+    `time` names the column of times. Raises ArchiveError if the values do not look like prices.
+    """
     read = {name: np.asarray(each) for name, each in numbers({x: table[x] for x in symbols}, batch).items()}
     read = {name: np.where(each == 0, np.nan, each) for name, each in read.items()}  # some write 0 before a listing
     values = {name: each[~np.isnan(each)] for name, each in read.items() if not np.isnan(each).all()}

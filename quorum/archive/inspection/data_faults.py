@@ -66,7 +66,10 @@ class SeriesFound(msgspec.Struct, kw_only=True):
 
     @property
     def wrong(self) -> bool:
-        """Whether anything but outliers was found. Spikes, which revert at once, do count."""
+        """Whether the series has a real fault, such as a gap, a duplicate or a price spike that reverts at once.
+
+        Other outliers do not count.
+        """
         is_spiked = self.outliers is not None and self.outliers.spikes > 0
         return bool((self.gaps and self.gaps.holes) or self.duplicates or self.early or is_spiked)
 
@@ -115,7 +118,10 @@ class Found:
 
     @property
     def wrong(self) -> bool:
-        """Whether `--strict` should fail."""
+        """Whether the check found a real fault, such as a damaged file, a gap or conflicting rows.
+
+        `--strict` then fails.
+        """
         is_holed = any(each.gaps.holes for each in self.together)
         is_wrong = any(each.wrong for each in self.series) or any(each.differing for each in self.overlaps)
         return bool(self.files) or is_holed or is_wrong

@@ -46,7 +46,10 @@ class Fact(msgspec.Struct, frozen=True, array_like=True):
     """The evidence, such as `the suffix .T`."""
 
     def implying(self, value: str, reason: str = "") -> Fact:
-        """Return a fact that follows from this one. What follows from an assumption is one too."""
+        """Return a `Fact` with a `value` that is derived from this one.
+
+        If this one is only assumed, so is the result.
+        """
         return Fact(value, "assumed" if self.origin == "assumed" else "source", reason or self.reason)
 
 
@@ -100,7 +103,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return SUBUNITS.get(quoted, quoted)
 
     def settings(self, own: Mapping[str, Any]) -> dict[str, Any]:
-        """Return an entry of a book's `instruments`: its `own` settings, and this definition for the others."""
+        """Return this instrument's settings for a book: the book's `own`, with this definition filling in the rest."""
         defined = {name: _setting(name, each.value) for name, each in self.facts.items() if name not in _DESCRIPTIVE}
         if own.get("kind", "future") != "future":
             defined.pop("expiry", None)

@@ -50,11 +50,14 @@ class Evidence:
             self._clues[key] = old._replace(facts=strongest(old.facts, new.facts)) if old else new
 
     def add_extra(self, kind: str, keys: Iterable[str]) -> None:
-        """Take note of data other than prices."""
+        """Note that the instruments in `keys` have data of a type other than prices, such as `funding`."""
         self._extras.update((key, kind) for key in keys)
 
     def enter(self, catalog: Catalog) -> dict[str, Definition]:
-        """Update a catalog, and return the definitions of the instruments that got prices or funding rates."""
+        """Write the findings into a catalog.
+
+        Return the definitions of the instruments that got prices or funding rates.
+        """
         for key, kind in self._extras:
             catalog.extras.setdefault(key, set()).add(kind)
         known = catalog.definitions

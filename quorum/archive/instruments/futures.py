@@ -122,6 +122,6 @@ def root_of(ticker: str) -> str:
 
 
 def root_by_title(name: str) -> str:
-    """Return the contract that a name in words most likely means, or an empty string."""
+    """Return the root symbol, such as `ES`, of the future that a spelled-out name most likely means, or ""."""
     words = re.sub("[-_]", " ", name).removeprefix("US ")
     return next((root for title, root in _TITLES.items() if re.match(rf"({title})\b", words)), "")

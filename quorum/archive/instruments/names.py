@@ -87,7 +87,7 @@ def of_exchange(name: str, reason: str) -> Facts:
 
 
 def kind_at(exchange: str) -> str:
-    """Return the kind of most instruments at an exchange."""
+    """Return the usual kind of instrument at an exchange: `stock`, `future`, or `crypto` if the name is not listed."""
     if exchange not in BY_NAME:
         return "crypto"
     return "future" if BY_NAME[exchange] in FUTURES_EXCHANGES else "stock"

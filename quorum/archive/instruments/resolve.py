@@ -73,9 +73,9 @@ def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "
 
 
 def extended(definition: Definition, sample: Sample) -> Definition | None:
-    """Return a definition that also covers further data, or None if it must be derived from that data instead.
+    """Update an instrument's definition for newly imported data, or return None if it must be inferred anew from that.
 
-    Later and coarser bars leave the facts as they are unless they contradict them, so earlier results stay the same.
+    Later and coarser bars change the definition only where they contradict it, so earlier results stay the same.
     """
     facts, calendar = definition.facts, value_of(definition.facts, "calendar")
     if definition.basis is None or sample.rank <= definition.basis:

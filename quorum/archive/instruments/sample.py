@@ -31,7 +31,7 @@ THINNING = 23
 
 @dataclass(frozen=True)
 class Sample:
-    """An instrument's shortest bars, or without bars its ticks, oldest first."""
+    """The data from which an instrument's definition is inferred: its shortest bars or else its ticks, oldest first."""
 
     interval_ns: int
     """0 for ticks."""
@@ -45,7 +45,7 @@ class Sample:
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Lower for a sample that is a better basis of a definition: one of shorter bars, or else an earlier one."""
+        """A sort key that puts the best sample for inferring a definition first: shortest bars, then earliest start."""
         return self.interval_ns or INT64_MAX, int(self.times[0])
 
     @cached_property

@@ -31,7 +31,10 @@ _FORMS = {
 
 
 def stated_facts(values: Mapping[str, str]) -> Facts:
-    """Return the facts of `--define`, except those without a value. Raises ArchiveError."""
+    """Validate the instrument properties given with `--define`, and return those that have a value.
+
+    Raises ArchiveError.
+    """
     for name in values:
         if name == "time_zone":
             raise ArchiveError(

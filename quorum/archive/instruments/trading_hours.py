@@ -48,7 +48,10 @@ def share_outside(calendar: str, times: Ints, interval_ns: int) -> float:
 
 
 def bars_between(calendar: str, times: Ints, interval_ns: int) -> Ints:
-    """Return how many bars of up to a day fit into the sessions between each bar and the next. `times` are opens."""
+    """Return how many bars are missing between each bar and the next, counting only a calendar's trading hours.
+
+    `times` are the bars' opening times in ns. Bars must be at most a day long.
+    """
     sessions, ends, starts = calendar_of(_hours(calendar)), times[:-1] + interval_ns, times[1:]
     if interval_ns == NS_PER_DAY:
         days = sessions.days if _are_dates(times, interval_ns) else (sessions.day_opens + sessions.day_closes) // 2
@@ -82,7 +85,10 @@ def extra_days(calendar: str, sample: Sample) -> tuple[str, ...] | None:
 
 
 def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
-    """Return the exchange whose trading days differ least from the sample's, if by less than a day in a hundred."""
+    """Return the exchange whose holidays best match the days on which a sample has no trades.
+
+    The result is empty if the sample is too short, has no holidays, or differs from each on 1 % of its days or more.
+    """
     if len(sample.days) < TELLING_DAYS or sample.interval_ns > NS_PER_DAY:
         return ""
     if np.busday_count(*(sample.days[[0, -1]] + [0, 1]).astype("datetime64[D]")) == np.sum(

@@ -67,7 +67,10 @@ class Merge(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def names(self) -> list[str]:
-        """Keys of all its files. Until the merge is complete, each may or may not exist."""
+        """The keys of the merged file and of the files that it replaces.
+
+        Until the merge is complete, any may be missing.
+        """
         return [self.into, *(file.name for file in self.replaced)]
 
 

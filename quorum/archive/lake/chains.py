@@ -32,7 +32,7 @@ class Fault(NamedTuple):
 
 @dataclass
 class Link:
-    """A manifest and its digest, as stored."""
+    """One link of a partition's hash chain: a manifest, and the SHA-256 of its stored bytes."""
 
     manifest: Manifest
     sha256: str

@@ -33,7 +33,7 @@ _INT64_MAX = 2**63 - 1
 
 
 class Rebuilt(NamedTuple):
-    """The key, headers and value that each event's own producer gives its Kafka record, as binary columns."""
+    """The keys, headers and values of Kafka records as a producer would encode them from events, as binary columns."""
 
     record_key: pa.Array
     headers: pa.Array
@@ -111,7 +111,7 @@ class EventColumns(NamedTuple):
 
 
 class Form(NamedTuple):
-    """How events of one type are stored in files."""
+    """How events of one type are stored in the lake: their schema, and the conversions to columns and back."""
 
     kind: str
     schema: pa.Schema
@@ -127,7 +127,7 @@ def form_of(kind: str) -> Form | None:
 
 
 def kind_of(event: type[Event], topic: str) -> str:
-    """Return the kind of file in which an event of a topic is stored."""
+    """Return the file-name prefix under which the lake stores an event type, such as `bars`; by default the topic."""
     return _KINDS.get(event, topic)
 
 

@@ -36,9 +36,10 @@ class Merged(NamedTuple):
 
 
 def compact(store: Store, topic: str, partition: int, before_ns: int) -> Merged:
-    """Complete an interrupted merge, and merge the files of every hour that ends by `before_ns`.
+    """Merge a partition's small lake files into one per hour and type of event, for hours that end by `before_ns`.
 
-    Raises StoreError if the chain has a fault, or if a file is missing or damaged. An interrupt loses no data.
+    An interrupted merge is completed first; an interrupt loses no data. Raises StoreError if the manifests have a
+    fault, or if a file is missing or damaged.
     """
     chain = read_partition(store, topic, partition)
     merges = list(chain.planned_merges.values())

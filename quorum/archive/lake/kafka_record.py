@@ -53,9 +53,10 @@ def unpacked(data: bytes) -> Headers:
 
 
 def table_sha256s(table: pa.Table, ends: Sequence[int]) -> list[str]:
-    """Return the `content_sha256` of consecutive parts of a `raw_table`, without a Python object for each record.
+    """Return a SHA-256 for each consecutive part of a table of Kafka records, as manifests have in `content_sha256`.
 
-    It covers every field of each record, prefixed with its length. `ends` has the row before which each part ends.
+    `table` is a `raw_table`, and `ends` has the row before which each part ends. The digest covers every field of each
+    record, prefixed with its length.
     """
     digests, bounds = [sha256() for _ in ends], np.array([0, *ends])
     for batch in table.to_batches(_DIGESTED_AT_ONCE):

@@ -44,12 +44,12 @@ _TIMESTAMPS = (EARLIEST_NS // NS_PER_MS, LATEST_NS // NS_PER_MS - 1)
 
 
 def name_of(kind: str, partition: int, first: int) -> str:
-    """Return the name of a segment's file of one kind, without extension."""
+    """Return a lake file's name without extension, from its type of event, Kafka partition and first offset."""
     return f"{kind}-{partition:04d}-{first:020d}"
 
 
 def kind_of_file(key: str) -> str:
-    """Return the kind with which a file's name begins."""
+    """Return the type of event, such as `trades`, with which the name of a lake's file begins."""
     return key.rpartition("/")[2].rsplit("-", 2)[0]
 
 
@@ -59,7 +59,7 @@ def chain_folder(topic: str, partition: int) -> str:
 
 
 def compactions_folder(topic: str, partition: int) -> str:
-    """Return the folder of a partition's merges."""
+    """Return the folder in the lake that records which of a partition's files were merged into larger ones."""
     return f"{chain_folder(topic, partition)}compactions/"
 
 
@@ -103,7 +103,7 @@ class DataFile(NamedTuple):
 
 
 def by_hour(folder: str, name: str, table: pa.Table, times: npt.NDArray[np.int64]) -> Iterator[DataFile]:
-    """Split rows sorted by `times` (ns) into one file per hour."""
+    """Encode rows that are sorted by `times` (ns) as one Parquet file per hour, called `name`, below `folder`."""
     hours = times // NS_PER_HOUR
     starts = np.flatnonzero(np.diff(hours, prepend=hours[:1] - 1)).tolist()
     for lo, hi in pairwise([*starts, len(hours)]):
@@ -112,7 +112,7 @@ def by_hour(folder: str, name: str, table: pa.Table, times: npt.NDArray[np.int64
 
 
 def by_timestamp(folder: str, name: str, table: pa.Table) -> Iterator[DataFile]:
-    """Split rows into one file per hour of the records' own timestamps."""
+    """Encode Kafka records as one Parquet file per hour of their Kafka timestamps, called `name`, below `folder`."""
     table = table.sort_by([("timestamp_ms", "ascending"), ("offset", "ascending")])
     times = np.clip(table["timestamp_ms"].to_numpy(), *_TIMESTAMPS) * NS_PER_MS
     yield from by_hour(folder, name, table, times)
@@ -141,7 +141,7 @@ class Fields(NamedTuple):
 
     @classmethod
     def of(cls, records: Sequence[KafkaRecord]) -> Fields:
-        """Return the fields of records."""
+        """Transpose Kafka records into one list per field."""
         return cls._make([*map(attrgetter(name), records)] for name in KafkaRecord.__struct_fields__)
 
 
@@ -158,7 +158,7 @@ class RawColumns:
         self._data: list[list[bytes]] = [[] for _ in range(3)]
 
     def extend(self, records: Fields) -> int:
-        """Add records, and return the size of their values."""
+        """Append Kafka records, and return the total size of their values in bytes."""
         columns: list[Sequence[Any]] = [*records]
         for place, data in enumerate(self._data, 3):
             column = columns[place]

@@ -72,10 +72,10 @@ class Chain:
         return self._next
 
     def plan(self, first: int, next_: int) -> int:
-        """Record where the segment from `first` should end, and return where it must end: an earlier run may have
-        decided that.
+        """Save the offset `next_` as the end of the segment that starts at `first`, and return the end to use.
 
-        Raises StoreError if the segment has been committed in the meantime.
+        If an interrupted archiver has already saved another end, that one is returned. Raises StoreError if the segment
+        has been committed in the meantime.
         """
         plan_key = self._key(first, "plan")
         if not self._store.create(plan_key, encode(Plan(next_))):

@@ -65,7 +65,7 @@ class _Read(NamedTuple):
 
 
 def files_of(topic: str, partition: int, first: int, records: pa.Table) -> list[DataFile]:
-    """Return the files of a segment, sorted by key.
+    """Encode a segment, the Kafka records of one partition from the offset `first` on, as Parquet files sorted by key.
 
     `records` is the segment's `raw_table`, in the order of the offsets. The files depend only on the arguments. Each
     hour has one file per kind of event. Records that are not events of the topic are assigned to the hour of their own
@@ -81,10 +81,11 @@ def files_of(topic: str, partition: int, first: int, records: pa.Table) -> list[
 def segments_of(
     store: Store, manifests: Iterable[Manifest], moved: Mapping[str, str]
 ) -> Iterator[list[tuple[Manifest, list[KafkaRecord]]]]:
-    """Yield a partition's consecutive segments with their records, several small ones at a time. See `read_table`.
+    """Read the Kafka records that consecutive manifests describe, and yield lists of (manifest, records).
 
-    A file that merges many segments is then read once for all of them. Also raises StoreError if a segment's records
-    do not have the digest in its manifest.
+    Small segments come several at a time, so that a merged file is read once for all of them. `moved` maps each file
+    that was merged away to its replacement. Raises StoreError if a file is missing or damaged, or if records do not
+    have the digest in their manifest.
     """
     for batch in _batches(manifests):
         table = read_table(store, batch, moved)
@@ -99,9 +100,10 @@ def segments_of(
 
 
 def records_in(store: Store, chain: Partition, start: int = 0, end: int | None = None) -> Iterator[list[KafkaRecord]]:
-    """Yield a partition's records from `start` on in batches, up to the segment that reaches `end`.
+    """Yield a partition's archived Kafka records in batches, from the offset `start` on.
 
-    Raises StoreError if they are not the archived ones.
+    Reading stops after the segment that reaches the offset `end`, so later records may be included. Raises StoreError
+    if the records do not match their manifests.
     """
     later = (link.manifest for link in chain.links if link.manifest.next > start)
     for segments in segments_of(store, (each for each in later if end is None or each.first < end), chain.moved):

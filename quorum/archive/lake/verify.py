@@ -85,7 +85,10 @@ def verify(
 def verify_partitions(
     store: Store, wanted: Mapping[str, int | None], progress: Callable[[int, int], None]
 ) -> tuple[list[Partition], list[Fault]]:
-    """Like `verify`, for one partition of each topic, or all of them for None. The lake need not have these topics."""
+    """Verify some partitions as `verify` does, and return them with the faults that were found.
+
+    `wanted` maps each topic to a partition, or to None for all of them. The lake need not have these topics.
+    """
     faults: list[Fault] = []
     stored = [
         name
@@ -171,7 +174,7 @@ def _check_files(
 
 
 def file_fault(file: File, data: bytes | None) -> str:
-    """Return how the content of a file differs from its description, or an empty string."""
+    """Return how a lake file's `data` differs from the size and SHA-256 in its manifest, or an empty string."""
     if data is None:
         return f"{file.name} is missing"
     if len(data) != file.bytes:

@@ -66,6 +66,6 @@ def bars_of(trades: pa.Table, interval_ns: int) -> pa.Table:
 def is_late(
     occurred_at: npt.NDArray[np.int64], observed_at: npt.NDArray[np.int64], interval_ns: int
 ) -> npt.NDArray[np.bool_]:
-    """Return for each trade whether it was observed too late for its bar."""
+    """Return for each trade whether it arrived too late for its bar: `LATENESS_NS` or more after the bar's end."""
     waits_until = occurred_at - occurred_at % interval_ns + interval_ns + LATENESS_NS
     return observed_at >= waits_until

@@ -45,10 +45,11 @@ class Report(NamedTuple):
 def build(
     store: Store, start: date | None = None, end: date | None = None, done: Callable[[date], None] = lambda _: None
 ) -> Report:
-    """Write the files of the days from `start` to before `end`; the default is all days with records.
+    """Derive bars and hourly sentiment from a lake's raw records, and write them to its folder `processed/`.
 
-    Hours and bars that were incomplete when the newest record was observed are left for a later build. `done` is called
-    for each day. Raises StoreError if the lake has no records of those days, or if it cannot be read or written.
+    This covers the days from `start` to before `end`; the default is all days with records. Hours and bars that were
+    incomplete when the newest record was observed are left for a later build. `done` is called for each day. Raises
+    StoreError if the lake has no records of those days, or if it cannot be read or written.
     """
     raw = _Raw(store)
     days = [day for day in raw.days() if (start is None or day >= start) and (end is None or day < end)]

@@ -30,9 +30,10 @@ Follower = Callable[[npt.NDArray[np.float64]], Mapping[str, npt.NDArray[np.float
 
 
 def build_indicators(store: Store, follower: Callable[[int], Follower], start: date | None = None) -> int:
-    """Write the days from `start` on, and return the number of files. `follower` takes the length of a bar in s.
+    """Write a lake's processed bars again with indicator columns, from the day `start` on.
 
-    Raises StoreError if the lake cannot be read or written.
+    Return the number of files. `follower` takes a bar length in seconds, and returns an object that computes one
+    instrument's indicators. Raises StoreError if the lake cannot be read or written.
     """
     written = 0
     for interval, length_ns in INTERVALS.items():

@@ -79,8 +79,9 @@ def open_archive(
 ) -> Archive:
     """Open an archive, or a single file in archive columns, for a book.
 
-    Only events observed from `start_ns` to before `end_ns` are read. Raises ArchiveError if there is no archive, or if
-    it has no row of the book's instruments. Their ids are those of the time `named_at`, or else of the start.
+    Only events observed from `start_ns` to before `end_ns` are read. If tickers have changed, the book's ids are taken
+    as those in use at the time `named_at`, in ns, or else at the start. Raises ArchiveError if there is no archive, or
+    if it has no row of the book's instruments.
     """
     start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
     root = Root(path)
@@ -145,7 +146,7 @@ class Archive:
         """Kept, so that they are still fetched while the replay gets ready. It begins with the same files."""
 
     def frames(self, batch_rows: int = READ_ROWS) -> Iterator[Frame]:
-        """Yield the market rows in the total order, in frames of at most `batch_rows`.
+        """Yield the bars, trades and quotes in replay order (by `observed_at`), in frames of at most `batch_rows` rows.
 
         The sequence of rows does not depend on `batch_rows`. Raises ArchiveError at an invalid row.
         """
@@ -169,15 +170,21 @@ class Archive:
         return read_series(without(self._series_files, refused), self.instruments, self._end_ns)
 
     def series(self) -> Iterator[Event]:
-        """Return the numbers that were published in the time span as events. A replay gets them with its frames."""
+        """Return the values of external series, such as earnings, that were published in the time span, as events.
+
+        A replay does not call this: it gets them with its frames.
+        """
         return self._events(("series",), frozenset((MARKET, *self.instruments)))
 
     def texts(self, since_ns: int = 0) -> Iterator[Event]:
-        """Return tweets and news in the total order, limited to the book's text keys if it names any."""
+        """Return tweets and news in replay order, limited to the subjects in the book's `text.keys` if it names any."""
         return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None, since_ns)
 
     def funding(self) -> Iterator[Event]:
-        """Return the rates of the book's perpetuals from the first price on; an earlier one would start the run."""
+        """Return the funding rates of the book's perpetuals from the first price on.
+
+        An earlier rate would make the run start before there are prices.
+        """
         keys = frozenset(each.id for each in self._book.instruments if each.kind == "perpetual")
         return (rate for rate in (self._events(("funding",), keys) if keys else ()) if rate.observed_at >= self.span[0])
 
@@ -190,18 +197,18 @@ class Archive:
         ]
 
     def unsplit_frames(self, *, in_latest_shares: bool = False) -> Iterator[Frame]:
-        """Yield the frames as rules and models see them; see `without_splits`."""
+        """Yield `frames` without the jumps at stock splits, as rules and models see prices; see `without_splits`."""
         splits = splits_among(self.corporate_actions())
         return (without_splits(frame, splits, in_latest_shares=in_latest_shares) for frame in self.frames())
 
     def control(self) -> Iterator[Event]:
-        """Return the commands to this book in the total order."""
+        """Return the recorded commands to this book, such as pause and resume, in replay order."""
         return self._events(("control",), frozenset((self._book.name,)))
 
     def targets(self) -> Iterator[Event]:
-        """Yield what an external strategy has stated for this book. Any other strategy is run again instead.
+        """Yield the recorded target positions if the book's strategy is `external`; any other is run again instead.
 
-        A position in a live journal means nothing in a replay, so the time of the answer takes its place.
+        A target that refers to a sequence number of the live journal is tied to its time instead.
         """
         if self._book.strategy.rule == "external":
             for each in self._events(("targets", "external-targets"), frozenset((self._book.name,))):
@@ -225,7 +232,7 @@ class Archive:
 
     @cached_property
     def unmodeled(self) -> dict[str, dict[str, list[int]]]:
-        """What imports noted about this period that a backtest does not model, by instrument."""
+        """The times of events in this period that a backtest does not model, by instrument and name of the caveat."""
         found = {key: dict(noted) for key, noted in sorted(self.actions.noted.items())}
         span = range(self._start_ns, self._end_ns)
         for report in self._reports:
@@ -268,7 +275,10 @@ class Archive:
         return [self._input(kind, [file for file in files if file.kind == kind]) for kind in kinds]
 
     def require_instruments(self) -> None:
-        """Raise ArchiveError unless the archive has rows of one of the book's instruments, and of all its rates."""
+        """Raise NoMarketDataError unless the archive has prices of at least one of the book's instruments.
+
+        It must also have prices of every pair that the book needs to convert currencies.
+        """
         found: set[str] = set()
         pairs = {
             self._book.instruments[k].id: currency for currency, legs in self._book.conversions.items() for k, _ in legs

@@ -26,7 +26,7 @@ class CoarseBarFilter:
         """Time of each instrument's latest finer price in the batches so far."""
 
     def apply(self, rows: Rows) -> Rows:
-        """Return the rows without each long bar since whose open there has been a finer price."""
+        """Return the rows without the bars that are longer than the book's and overlap finer data of that market."""
         is_bar = rows.kind == BAR
         is_long = is_bar & (rows.values[:, 5] > self._bar_ns)
         finer_at = np.where(is_long, 0, rows.occurred_at - is_bar)  # a bar's last price comes just before its end

@@ -42,7 +42,10 @@ EAST_NS = 14 * NS_PER_HOUR
 
 
 class Name(NamedTuple):
-    """An id under which the archive has one of the book's instruments, after `since` and up to `until`."""
+    """A ticker under which the archive stores one of the book's instruments, valid after `since` and up to `until`.
+
+    `place` is the instrument's index in the book.
+    """
 
     key: str
     place: int
@@ -171,7 +174,10 @@ class Actions:
 
     @cached_property
     def events(self) -> list[ActionTaken]:
-        """The actions to apply, in order. Raises ArchiveError at one inside a bar."""
+        """The corporate actions that a replay applies, in order.
+
+        Raises ArchiveError if one takes effect inside a bar.
+        """
         kept = [event for place in self._found for event in self._chosen(place)]
         return sorted([*map(self._in_time, self._after_bars(kept)), *self._assumed(kept)], key=order_of)
 
@@ -253,7 +259,10 @@ class Actions:
 
     @property
     def noted(self) -> dict[str, dict[str, list[int]]]:
-        """By instrument, the times of actions that need a caveat, by its name in `reports.measures.unmodeled`."""
+        """The times of corporate actions that need a caveat, by instrument and then by the name of the caveat.
+
+        `reports.measures.unmodeled` lists those names.
+        """
         payers: dict[str, set[str]] = {}
         for event in self.events:
             if event.action == "dividend":

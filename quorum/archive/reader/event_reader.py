@@ -44,9 +44,10 @@ Ranked = tuple[int, int, str, str, Event]
 def read_events(
     file_sequences: Sequence[Sequence[SourceFile]], keys: frozenset[str] | None, start_ns: int, end_ns: int
 ) -> Iterator[Event]:
-    """Yield the events of all file sequences by (observed_at, rank, key, id), limited to `keys` unless None.
+    """Yield the events in these files that were observed in [start_ns, end_ns), in replay order, without duplicates.
 
-    Raises ArchiveError at an invalid record, and if a file is not sorted by time.
+    Each sequence of files must be sorted by time. Unless `keys` is None, only events with those keys are read. Raises
+    ArchiveError at an invalid record, and if a file is not sorted by time.
     """
     recent: dict[str, str] = {}
     streams = [_ranked(sequence, keys) for sequence in file_sequences]

@@ -108,7 +108,7 @@ class SourceFile:
                 return data[: file.readinto(data)]
 
     def fetch(self, row_filter: RowFilter) -> None:
-        """Fetch the part of an object that will be read first into its mirror."""
+        """Download the part of a bucket's file that will be read first into the local cache."""
         with self.opened() as opened:
             ranges = [(0, self.size)]
             if self.form == "parquet" and self.size > SMALL_BYTES:

@@ -22,9 +22,10 @@ _PART = re.compile(r"(year|month|day|hour)=(\d+)")
 
 
 def walk(store: Store, folder: str, bounds: Times, period: Times) -> Iterator[tuple[Listed, Times]]:
-    """Yield the files below a folder that may contain rows of `period`, each with the time span of its folder.
+    """Yield the files below a folder that may contain rows of `period`, each with the time span of its own folder.
 
-    If a bucket's folder lies within `period`, all files below it are listed at once.
+    `bounds` is the time span of `folder`, in ns. If a bucket's folder lies within `period`, all files below it are
+    listed at once.
     """
     if not isinstance(store, FolderStore) and period[0] <= bounds[0] and bounds[1] <= period[1]:
         for listed in store.list(folder):

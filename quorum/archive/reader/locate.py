@@ -49,7 +49,7 @@ class Root:
 
     @cached_property
     def opened(self) -> tuple[Store, Path | Mirror]:
-        """The store, and the path or mirror through which its files are read."""
+        """The archive's store, and where its files are read: its folder, or the local cache of its bucket."""
         if str(self.place).startswith(S3_PREFIX):
             from quorum.connectors.store.s3 import S3Store  # noqa: PLC0415 - boto3 is slow to import, and folders do not need it
 

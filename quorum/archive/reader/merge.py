@@ -34,7 +34,7 @@ class Stream(NamedTuple):
 
 
 def merge(streams: Iterable[Stream]) -> Iterator[Rows]:
-    """Yield all rows of all streams in the total order.
+    """Merge sorted streams of market data into one, in replay order (by `observed_at`, with fixed rules for ties).
 
     A stream has been read up to the first time of its last batch, which keeps batches whole. The stream that is
     furthest behind is read next, and the rows before its time are released. A release visits every buffered stream, so
@@ -109,10 +109,11 @@ class Deduplicator:
         self._recent: dict[int, _Recent] = defaultdict(_Recent)
 
     def read(self, batches: Callable[[], Iterator[Rows]]) -> Iterator[Rows]:
-        """Yield the `distinct` rows of each batch. Every call of `batches` must return the same ones.
+        """Yield each batch without its duplicates. `batches` may be called twice, and must repeat the same rows.
 
-        No id can repeat while rows ascend by number and then by instrument, as the bars of a universe do. A large book
-        remembers nothing until that ends, and then reads the earlier batches once more.
+        No id can repeat while rows ascend by number and then by instrument, as the bars of a universe do. So for a book
+        with many instruments, no ids are remembered until that order breaks; the earlier batches are then read once
+        more.
         """
         remaining, last = batches(), (-1, -1)
         for passed, rows in enumerate(remaining if len(self.instruments) >= MANY_INSTRUMENTS else ()):

@@ -49,9 +49,10 @@ class Refused(NamedTuple):
 
 
 def read_refused(root: Place | Root, start_ns: int, end_ns: int) -> list[Refused]:
-    """Return the refused records observed from `start_ns` to before `end_ns`, or none if `root` is not a lake.
+    """Return the records that the live system refused from `start_ns` to before `end_ns`, from a lake's dead letters.
 
-    Several letters about a record count once. Raises ArchiveError if a dead letter cannot be read.
+    The list is empty if `root` is not a lake. Several dead letters about one record count once. Raises ArchiveError if
+    one cannot be read.
     """
     span = max(start_ns - LATE_NS, ALWAYS[0]), min(end_ns + LATE_NS, ALWAYS[1])
     letters = distinct_letters(_events(lake_files(root, f"{LAKE}/dead-letters", *span)))
@@ -59,7 +60,7 @@ def read_refused(root: Place | Root, start_ns: int, end_ns: int) -> list[Refused
 
 
 def without(files: Sequence[SourceFile], refused: Collection[Refused]) -> list[SourceFile]:
-    """Return a lake's files, set to skip the refused records."""
+    """Return a lake's files, each marked with the offsets of its `refused` records so that readers skip those."""
     return [replace(file, refused=_offsets(file, refused)) for file in files] if refused else list(files)
 
 

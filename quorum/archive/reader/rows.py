@@ -46,7 +46,7 @@ class Rows:
         return self.kind, self.instrument, self.number, self.occurred_at, self.observed_at, self.values
 
     def of(self, instrument: Ints) -> Rows:
-        """Return the same rows with other indices of instruments."""
+        """Return a copy of these rows in which the column of instrument indices is replaced by `instrument`."""
         return replace(self, instrument=instrument, run=-1)
 
     def at(self, which: slice | Ints) -> Rows:
@@ -69,7 +69,7 @@ def concat(parts: Sequence[Rows]) -> Rows:
 
 
 def pop_before(parts: list[Rows], bound: int) -> list[Rows]:
-    """Take the rows observed before `bound` from a stream's batches."""
+    """Remove the rows observed before `bound`, in ns, from the sorted batches in `parts`, and return them."""
     cuts = [(rows, int(rows.observed_at.searchsorted(bound))) for rows in parts]
     parts[:] = [rows.at(slice(cut, None)) for rows, cut in cuts if cut < len(rows)]
     return [rows.at(slice(cut)) for rows, cut in cuts if cut]
@@ -86,7 +86,7 @@ def _repeated(value: int, rows: int) -> Ints:
 
 
 def in_order(rows: Rows) -> Rows:
-    """Return the rows in the total order, without a copy if they are sorted already.
+    """Return the rows in replay order: by `observed_at`, with fixed rules for ties. Sorted rows are not copied.
 
     A stable sort by time is enough if all times are distinct or ties are already in order. It is ten times as fast as
     the sort by all keys.

@@ -33,7 +33,10 @@ def may_read_series(book: Book) -> bool:
 
 
 def read_series(files: Iterable[SourceFile], instruments: tuple[str, ...], end_ns: int) -> dict[str, Published]:
-    """Return what was published for these instruments before `end_ns`, by name. Raises ArchiveError at a bad row."""
+    """Read the external series, such as earnings, of these instruments and of the whole market, by name.
+
+    Only values published before `end_ns` count. Raises ArchiveError at an invalid row.
+    """
     tables = [
         table for file in files for table in _tables(file, pa.array([MARKET, *instruments]), end_ns) if len(table)
     ]

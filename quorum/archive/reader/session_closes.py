@@ -31,11 +31,11 @@ class SessionCloses:
         """Most by which a bar moves, in either direction. Only a bar that is too long for the book could move more."""
 
     def stored_span(self, start_ns: int, end_ns: int) -> tuple[int, int]:
-        """Return the span in which an archive has the rows that belong to [start_ns, end_ns)."""
+        """Widen [start_ns, end_ns) to the span to read from the archive, since bars may move into it from outside."""
         return max(start_ns - self.reach_ns, ALWAYS[0]), min(end_ns + self.reach_ns, ALWAYS[1])
 
     def apply(self, batches: Iterable[Rows], start_ns: int, end_ns: int) -> Iterator[Rows]:
-        """Yield the rows of a sorted stream that are observed in [start_ns, end_ns) once they have moved, sorted."""
+        """Yield the rows in [start_ns, end_ns), sorted, with the closes of bars moved to the ends of sessions."""
         for rows in self._sorted(batches):
             yield rows.at(slice(*rows.observed_at.searchsorted((start_ns, end_ns))))
 

@@ -25,7 +25,7 @@ JOURNAL = "journal"
 
 
 class Table(NamedTuple):
-    """Files of one kind below one folder."""
+    """An SQL table over the lake's files of one type below one folder."""
 
     name: str
     folder: str
@@ -68,7 +68,7 @@ TABLES: tuple[Table, ...] = (
 
 
 def folder_tables() -> list[Table]:
-    """Return one table per folder. A folder with several kinds has the columns of all of them."""
+    """Return the lake's SQL tables, one per folder. A folder with several types of file has the columns of all."""
     found = []
     for folder, kinds in groupby(TABLES, key=lambda table: table.folder):
         tables = list(kinds)

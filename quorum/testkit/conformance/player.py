@@ -60,23 +60,26 @@ class Player:
         self.make_market()
 
     def begin(self, scenario: str) -> None:
-        """Set the scenario of the next orders."""
+        """Begin a test scenario: the orders sent from now on are recorded under its name."""
         self._scenario = scenario
         self._on_scenario(scenario)
 
     def make_market(self, share: Decimal = ONE, size: int = QUOTED) -> None:
-        """Quote a share of the price, for `size` times an order's quantity."""
+        """Set the test market's price to `share` times the base price, and its quoted size to `size` test orders."""
         self.stage.price, self.stage.size = self.at(share), size * self.quantity
 
     def at(self, share: Decimal) -> Decimal:
-        """Return a share of the price, rounded down to the tick size."""
+        """Return `share` times the test's base price, rounded down to the tick size."""
         return plain(floor_to_step(share * self.settings.price, self.instrument.tick_size or CENT))
 
     # Sending
 
     @contextmanager
     def batch(self) -> Iterator[None]:
-        """Send the block's requests as a desk sends those of one journal entry: after one quote, before one report."""
+        """Send the block's orders and cancels together: publish one quote before them, and one progress report after.
+
+        That is how a desk sends the requests that one journal entry causes.
+        """
         if self._is_batching:
             yield
             return
@@ -87,7 +90,7 @@ class Player:
         self._is_batching = False
 
     def order(self, side: str, times: int = 1, **fields: Any) -> Order:  # noqa: ANN401 - the order's own fields
-        """Send an order `times` over, by default a market order."""
+        """Send an order, by default at the market, and return it. `times` above 1 sends duplicates with the same id."""
         defaults = {
             "quantity": self.quantity,
             "order_type": "market",
@@ -114,9 +117,10 @@ class Player:
         stop_price: Decimal | None = None,
         **fields: Any,  # noqa: ANN401
     ) -> Order:
-        """Send an entry with its stop, at a price or a distance, and its target, in percent.
+        """Send a buy order together with its stop and take-profit, and return the buy order.
 
-        `worth` is its max_notional as a share of its value, and `times` multiplies its quantity.
+        The stop is at `stop_price`, or else at a fixed distance; the take-profit is given in percent. The order's
+        `max_notional` is `worth` times its value at the base price. `times` multiplies its quantity.
         """
         quantity, distance = times * self.quantity, self.at(DISTANCE)
         notional = plain(worth * quantity * self.settings.price * self.instrument.multiplier)
@@ -133,7 +137,10 @@ class Player:
                 self.stage.send(self._scenario, CancelRequested, times, order=id, reason=reason)
 
     def move(self, entry: Order, role: str, price: Decimal) -> None:
-        """Replace the stop or the target of an entry, and cancel the old one once the new one is accepted."""
+        """Move an entry's stop or take-profit, as `role` says, to `price`.
+
+        The new order is sent first, and the old one is canceled once the new one is accepted.
+        """
         old = [each.request for each in self.seen.orders if each.entry is entry and each.request.role == role][-1]
         terms = {"quantity": old.quantity, "protects": old.protects, "replaces": old.id, "exit_kind": f"rule_{role}"}
         new = self.exit(old.order_type, trigger_price=plain(price), **terms)
@@ -141,9 +148,9 @@ class Player:
             self.cancel(old.id, reason=f"the {role} has moved")
 
     def reach(self, entry: Order, direction: int) -> None:
-        """Move the market until the stop (down, -1) or the target (up, 1) of an entry must trade, then close.
+        """Move the test price past an entry's stop (`direction` -1) or take-profit (1), then close the position.
 
-        Sets `follows_quotes` to whether it traded. At a real venue the market does not follow, so nothing trades.
+        Sets `follows_quotes` to whether that order traded. A real venue ignores the test's quotes, so it does not.
         """
         if entry.first_price is not None:
             self.stage.price = entry.first_price + direction * SHORT_OF * self.at(DISTANCE)
@@ -163,7 +170,10 @@ class Player:
     # Waiting
 
     def until(self, done: Callable[[], object], timeout_s: float = 0.0) -> bool:
-        """Run the market until `done`, a timeout or an unreadable record, and return whether it is done."""
+        """Publish quotes and collect the executor's reports until `done()` is true, and return whether it is.
+
+        Give up after `timeout_s` (0 means `settings.wait_s`), or at an unreadable report.
+        """
         for _ in range(round((timeout_s or self.settings.wait_s) / QUOTE_EVERY_S)):
             if done() or self.seen.unreadable:
                 break
@@ -171,11 +181,11 @@ class Player:
         return bool(done())
 
     def end_entries(self, timeout_s: float = 0.0) -> None:
-        """Wait until all orders have ended, except stops and targets."""
+        """Wait until all orders have ended, except stops and take-profits, or until the timeout."""
         self.until(lambda: all(each.has_ended or each.entry for each in self.seen.orders), timeout_s)
 
     def end(self) -> None:
-        """Cancel stops and targets, wait until all orders have ended, and cancel the rest."""
+        """Cancel stops and take-profits, wait for all orders to end, and cancel any that are still open then."""
         self._cancel_open((each for each in self.seen.orders if each.entry), "position closed")
         self.until(self._have_all_ended)
         self._cancel_open(self.seen.orders, OVERDUE)

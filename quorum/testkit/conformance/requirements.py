@@ -44,7 +44,10 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 def judge(seen: Transcript) -> list[Finding]:
-    """Check every requirement. After an unreadable record the script stops, so then check only `readable`."""
+    """Check an executor's transcript against each requirement of its contract, and return a finding for each.
+
+    An unreadable record stops the test, so then only the requirement `readable` is checked.
+    """
     findings = []
     for name, (check, shown_by) in REQUIREMENTS.items():
         applies = check is _readable or not seen.unreadable

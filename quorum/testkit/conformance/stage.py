@@ -58,7 +58,7 @@ class Stage(ABC):
         return derived_id(self.run, "order", len(self.seen.sent) + ahead)
 
     def send(self, scenario: str, kind: type[OrderRequested | CancelRequested], times: int, **fields: Any) -> None:  # noqa: ANN401
-        """Send a new request `times` over. Its cause is the newest journal entry."""
+        """Build an order or a cancel from `fields`, record it under `scenario`, and deliver it `times` times."""
         now = self.now()
         event = kind(
             id=self.next_id(),
@@ -92,7 +92,10 @@ class Stage(ABC):
 
     @abstractmethod
     def report(self) -> None:
-        """Report progress and the number of requests, as a desk does. Everything sent has arrived when this returns."""
+        """Publish the progress report that a desk would: its place in the journal, and how many requests it has sent.
+
+        Everything sent has arrived when this returns.
+        """
 
     @abstractmethod
     def run_market(self, seconds: float) -> None:
@@ -130,7 +133,7 @@ class KafkaStage(Stage):
         )
 
     def quote(self) -> None:
-        """Publish a quote as an input and as the next journal entry."""
+        """Publish a quote at the current test price and size, on the topic `ticks` and as the next journal entry."""
         self._quotes += 1
         now, price, size = time.time_ns(), float(self.price), float(self.size)
         quote = QuoteTicked(

@@ -118,7 +118,11 @@ class Transcript:
             order.cancel = order.cancel or request
 
     def read(self, reply: Reply) -> None:
-        """Read a record as a sequencer would that has read no others. Refuse a future time, which it would correct."""
+        """Validate one of the executor's reports as the sequencer would, and apply it to its order.
+
+        A report that is invalid, is dated in the future, contradicts an earlier one or names an unknown order is
+        recorded as a breach instead. An exact duplicate has no effect.
+        """
         self.replies.append(reply)
         accepted = Intake([self.book]).accept(reply.record, reply.at)
         if isinstance(accepted, RecordRefused):

@@ -81,7 +81,10 @@ class Position:
         return (abs(self.cost) / self.leverage).quantize(UNIT)
 
     def trade(self, change: Decimal, unit_value: Decimal) -> Decimal:
-        """Apply a fill and return the profit that it realizes."""
+        """Apply a fill of the signed quantity `change`, at a value of `unit_value` per unit.
+
+        Return the realized profit.
+        """
         profit = ZERO
         if change * self.quantity < 0:
             closed = min(abs(change), abs(self.quantity)).copy_sign(self.quantity)

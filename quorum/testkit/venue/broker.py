@@ -173,7 +173,7 @@ class Broker(Engine):
         return self.position(instrument) * self.quotes[instrument].bid
 
     def available(self, instrument: str) -> Decimal:
-        """Return the number of shares, long or short, that no closing order holds."""
+        """Return how many shares of the position, long or short, are not yet committed to an open closing order."""
         orders = (each for each in self.resting.values() if each.placement.instrument == instrument)
         return abs(self.position(instrument)) - sum(each.left for each in orders if self._closable(each.placement))
 
@@ -213,12 +213,18 @@ class Broker(Engine):
         return orders
 
     def split(self, instrument: str, ex_date: date, new: int, old: int = 1) -> None:
-        """Announce a split. One whose time has passed is only listed."""
+        """Schedule a split in which every `old` shares become `new` shares on `ex_date`.
+
+        If that time has passed, the split appears in the list of corporate actions, but does not change the account.
+        """
         action = Split(instrument, ex_date, new, old)
         self._announce(action, partial(self._split, action))
 
     def dividend(self, instrument: str, ex_date: date, amount: Decimal, payable: date | None = None) -> None:
-        """Announce a dividend, which is paid on `ex_date` by default. One whose time has passed is only listed."""
+        """Schedule a dividend of `amount` dollars per share, to be paid on `payable` or else on `ex_date`.
+
+        If the ex-date has passed, the dividend appears in the list of corporate actions, but is not paid.
+        """
         action = Dividend(instrument, ex_date, amount, payable or ex_date)
         self._announce(action, partial(self._go_ex_dividend, action))
 

@@ -406,7 +406,10 @@ class Hyperliquid(OneMarket):
         return ccxt.hyperliquid({"privateKey": self.secret})
 
     def authenticate(self, request: Request) -> None:
-        """Sign an action again: signatures are deterministic (RFC 6979). Queries have none."""
+        """Raise ResponseError unless a request's action has the API wallet's signature.
+
+        Queries need none. Signatures are deterministic (RFC 6979), so the check signs the action again and compares.
+        """
         p, signer = request.params, self.signer
         if "action" not in p:
             return

@@ -101,7 +101,7 @@ class Engine:
         insort(self._due, (self.clock() + delay_ns, action), key=lambda due: due[0])
 
     def catch_up(self) -> None:
-        """Run the actions that are due, each at its own time."""
+        """Run the scheduled actions whose time has come, each with the venue's time set to when it was due."""
         while self._due and self._frozen_at is None and self._due[0][0] <= self.clock():
             self._frozen_at, action = self._due.pop(0)
             try:
@@ -112,7 +112,11 @@ class Engine:
     def set_price(
         self, instrument: str, bid: Decimal, ask: Decimal | None = None, depth: Decimal | None = None
     ) -> None:
-        """Move the quote and match. At most `depth` trades until the next call; market orders wait for the rest."""
+        """Set an instrument's quote, fill the orders that it reaches, and liquidate the position if its margin is gone.
+
+        `ask` defaults to the bid. `depth` limits the quantity that can trade until the next call; market orders wait
+        for the rest.
+        """
         self.catch_up()
         market, tape = self.markets[instrument], self.tape[instrument]
         self.quotes[instrument] = Quote(instrument=instrument, bid=bid, ask=ask or bid)
@@ -137,7 +141,10 @@ class Engine:
                 self.end(order, "canceled", "auction")
 
     def submit(self, placements: Sequence[Placement], *, may_trigger: bool = False) -> list[Order]:
-        """Accept one order or an OCO pair, and match it. `may_trigger` allows a passed stop. Raises RejectedError."""
+        """Accept one order or a one-cancels-other pair, and fill what can trade now.
+
+        Raises RejectedError. With `may_trigger`, a stop is accepted even if the price has already passed its trigger.
+        """
         for placement in placements:
             self._check_filters(placement)
             self._check_state(placement, may_trigger=may_trigger)
@@ -218,7 +225,10 @@ class Engine:
             self.end(order, "canceled", reason)
 
     def forget(self, *, filled: bool = False) -> None:
-        """Drop ended orders from queries: those without a fill, or all. Their trades stay."""
+        """Hide ended orders from queries, as exchanges do after a while.
+
+        Their trades stay visible. Orders that have a fill are hidden only if `filled` is set.
+        """
         for order in self.orders.values():
             order.forgotten |= order.status != "open" and (filled or not order.filled)
 
@@ -246,7 +256,10 @@ class Engine:
         ]
 
     def trades(self, instrument: str = "", since: int = 0) -> list[TradeReport]:
-        """Return the trades that queries show, oldest first; by default those of all listed markets."""
+        """Return the account's fills since `since`, in ns, oldest first, in one instrument or all listed ones.
+
+        Fills of orders that a fault still hides from queries are left out.
+        """
         names, now = {instrument} if instrument else self.markets, self.clock()
         recent = (fill for fill in self.fills if fill.at >= since and fill.instrument in names)
         return [fill for fill in recent if self.orders[int(fill.venue_order)].visible_at <= now]
@@ -273,7 +286,10 @@ class Engine:
         )
 
     def locked(self, currency: str, without: Order | None = None) -> Decimal:
-        """Return what open orders and positions tie up. An OCO pair locks the larger of its two amounts."""
+        """Return the amount of a currency that open orders and the margin of positions tie up.
+
+        An OCO pair locks the larger of its two amounts. The order `without` and its OCO sibling are not counted.
+        """
         locks: dict[int, Decimal] = {}
         for order in self.resting.values():
             needed_in, amount = self._needs(order.placement, order.left, self._price(order.placement))

@@ -72,11 +72,17 @@ class Faults:
         self._outage: tuple[Symptom, int] = ("maintenance", 0)
 
     def inject(self, fault: Fault, on: Call | None = None, *, times: int = 1, seconds: float = DEFAULT_S) -> None:
-        """Make a fault strike the next private request, or the next of one kind. `seconds` is its length or size."""
+        """Schedule a fault for the next `times` authenticated requests, or only for requests of the type `on`.
+
+        `seconds` is how long the fault lasts, or how large it is, such as a delay.
+        """
         self._planned += [_Planned(fault, on, seconds)] * times
 
     def run(self, call: Call, action: Callable[[], T]) -> T:
-        """Carry out a request now, later or never. Raises FaultError if the client does not get its answer."""
+        """Handle a request by calling `action`, unless an injected or random fault delays or prevents that.
+
+        `call` is the type of the request. Raises FaultError if the client does not get its answer.
+        """
         engine = self.engine
         with engine.lock:
             engine.catch_up()
@@ -102,7 +108,10 @@ class Faults:
         return order is not None and self.engine.cancel(order)
 
     def garble(self, trades: list[T]) -> list[T]:
-        """Return a page of trades, from within `run`, as the client gets it."""
+        """Return a page of trades, duplicated or reversed if such a fault strikes the current request.
+
+        Call it within `run`.
+        """
         if self._current == "duplicate_trades":
             return trades + trades
         return trades[::-1] if self._current == "reorder_trades" else trades

@@ -82,7 +82,10 @@ class Dialect(ABC):
 
     @abstractmethod
     def routes(self) -> dict[str, Route]:
-        """Return the routes by method and path, such as `GET /orders`. A last segment `*` is the parameter `*`."""
+        """Return the request handlers by method and path, such as `GET /orders`.
+
+        A path that ends in `*` matches any last segment, which the handler receives as the parameter `*`.
+        """
 
     @abstractmethod
     def authenticate(self, request: Request) -> None:
@@ -97,7 +100,7 @@ class Dialect(ABC):
         return ResponseError(400, {"error": f"missing or malformed parameter: {what}"})
 
     def market(self, symbol: str) -> Market:
-        """Return the market with a name. Raises RejectedError if there is none."""
+        """Return the market that the exchange calls `symbol`. Raises RejectedError if there is none."""
         for market in self.engine.markets.values():
             if symbol in self.symbols(market):
                 return market

@@ -77,7 +77,7 @@ class Stage:
         return _Story(tone, drift, self._played_s + DELAY_S, self._played_s + self._rng.uniform(*STORY_S))
 
     def step(self) -> None:
-        """Play the next `STEP_S` seconds."""
+        """Advance the demo market's prices and headlines by `STEP_S` seconds."""
         with self.venue.engine.lock:
             for symbol, story in self._stories.items():
                 if self._played_s >= story.ends_at_s:
@@ -98,7 +98,7 @@ class Stage:
         return f"<item><title>{title}</title>{guid}<pubDate>{date}</pubDate></item>"
 
     def answer(self, request: Request) -> Response | None:
-        """Answer a request for the headlines, or to the venue."""
+        """Answer an HTTP request with the RSS feed of headlines at `NEWS_PATH`, or else as the simulated exchange."""
         if request.path != NEWS_PATH:
             return self.venue.answer(request)
         with self.venue.engine.lock:

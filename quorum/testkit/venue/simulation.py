@@ -72,7 +72,7 @@ class _Funding(Struct, forbid_unknown_fields=True):
 
 
 class Simulation:
-    """A venue whose prices move at each `step`. Raises VenueError if a setting cannot be used."""
+    """A simulated exchange whose prices follow a seeded random walk. Raises VenueError if a setting cannot be used."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class Simulation:
         return self._random.gauss(0, self._volatility * math.sqrt(seconds / 86_400))
 
     def step(self, seconds: float) -> None:
-        """Move every price as far as it moves in `seconds`, and pay funding at 00:00, 08:00 and 16:00 UTC."""
+        """Advance every price's random walk by `seconds`, and pay funding if 00:00, 08:00 or 16:00 UTC has passed."""
         with self.engine.lock:
             period = self.engine.clock() // FUNDING_NS
             for symbol, market in self.markets.items():

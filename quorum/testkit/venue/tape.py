@@ -30,7 +30,10 @@ class Candle(NamedTuple):
 
 
 def candles(tape: Reversible[Print], length_s: int = 2**53, since_s: int = 0) -> Iterator[Candle]:
-    """Yield a candle for each interval from `since_s` on with a trade, oldest first; by default one for all."""
+    """Aggregate trades into candles of `length_s` seconds that open at or after `since_s`, oldest first.
+
+    Intervals without trades have no candle. By default, one candle covers all trades.
+    """
     since = -(-since_s // length_s) * length_s * NS_PER_S
     recent = list(takewhile(lambda each: each.at >= since, reversed(tape)))
     for start_s, group in groupby(reversed(recent), lambda each: each.at // NS_PER_S // length_s * length_s):

@@ -42,7 +42,10 @@ def text(number: Decimal | None) -> str:
 
 
 def page(rows: Iterable[T], params: Row, number_and_time: Callable[[T], tuple[int, int]]) -> list[T]:
-    """Return the oldest rows from `fromId` or `startTime` on, or the newest if neither is given."""
+    """Return the page of rows that a query asks for: the oldest from `fromId` or `startTime` on, or else the newest.
+
+    `number_and_time` returns a row's id and its time in ns.
+    """
     limit, first = int(params.get("limit", 500)), int(params.get("fromId", 0))
     if not 0 < limit <= MAX_PAGE:
         raise error(-1130, "Data sent for parameter 'limit' is not valid.")
@@ -146,7 +149,7 @@ class Binance(Dialect):
         }
 
     def placement(self, params: Row) -> Placement:
-        """Read an order. Features that are not simulated are refused, not ignored."""
+        """Parse a request's parameters as an order. Raises ResponseError for a feature that is not simulated."""
         if params["type"] not in self.TYPES:
             raise error(-1116, "Invalid orderType.")
         kind, has_limit = self.TYPES[params["type"]]
@@ -212,7 +215,10 @@ class Binance(Dialect):
         return self.faults.garble([self.trade_row(each) for each in page(wanted, params, lambda t: (int(t.id), t.at))])
 
     def within_span(self, params: Row) -> Row:
-        """Refuse a span that is too long, and end one that has only a start."""
+        """Return a query's parameters, with the latest allowed `endTime` added if it has only a `startTime`.
+
+        Raises ResponseError if the query spans more than `SPAN_HOURS`.
+        """
         if "startTime" not in params:
             return params
         last_ms = int(params["startTime"]) + self.SPAN_HOURS * HOUR_MS

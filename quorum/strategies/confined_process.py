@@ -44,9 +44,10 @@ Work = Callable[[], Iterable[str]]
 
 
 def confined(work: Work, what: str, within_s: float) -> Iterator[str]:
-    """Yield the lines that `work` yields in a child process. `what` names its code in errors.
+    """Run untrusted `work` in a child process with limits on memory and time, and yield the lines that it yields.
 
-    Raises DivergedError if `work` does, and BookError if it fails otherwise, exceeds a limit, or ends its process.
+    It is stopped after `within_s` seconds. `what` names its code in errors. Raises DivergedError if `work` does, and
+    BookError if it fails otherwise, exceeds a limit, or ends its process.
     """
     if sys.platform == "win32":
         raise BookError(f"{what}: cannot be checked on Windows, which lacks the limits for unknown code; use WSL")

@@ -36,7 +36,7 @@ class UntrustedError(BookError):
 
 
 def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
-    """Raise UntrustedError unless a file is the library's, is trusted on this machine, or was named by the user."""
+    """Raise UntrustedError unless code is a built-in strategy, is trusted on this machine, or is among `named`."""
     if code not in (*named, *library().values()) and not is_trusted(code):
         raise UntrustedError(code)
 
@@ -55,9 +55,10 @@ def live(named: Collection[Code] = ()) -> Load:
 
 
 def check_code(book: Book) -> None:
-    """Run the files of a book that the user has named or trusts. Raises BookError unless they load and fit it.
+    """Load a book's strategy and risk file, which runs them, and raise BookError unless they work with its settings.
 
-    A model is left out, because it may not be trained yet.
+    The user must have named or trusted these files. A book with a trained model is not loaded, because the model may
+    not exist yet.
     """
     desk = started(book)
     if not model_of(book):
@@ -65,7 +66,7 @@ def check_code(book: Book) -> None:
 
 
 def check_live_code(book: Book) -> None:
-    """Like `check_code`, but also load a model, and raise BookError unless the book can run live."""
+    """Load a book's strategy, risk file and trained model, and raise BookError unless the book can run live."""
     if book.execution.at == "same_close":
         raise BookError(
             f"{book.name} cannot trade live at a close that has passed; set execution.at to `now` or `close`"

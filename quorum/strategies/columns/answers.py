@@ -24,7 +24,7 @@ class ColumnsError(Exception):
 
 
 def label(table: Table, time: int) -> str:
-    """Format the time of a row."""
+    """Format a bar's time, in seconds since 1970, for a message: as a date alone, or with its time in UTC."""
     return day(int(time) * NS_PER_S) if table.has_dates else f"{moment(int(time) * NS_PER_S)} UTC"
 
 
@@ -107,7 +107,11 @@ def _named(returned: Any) -> dict[str, Any]:
 
 
 def weights_of(returned: Any, table: Table, shown: Sequence[str]) -> Answer:
-    """Return all instruments' weights. In a row that has any, the missing ones are 0. Raises ColumnsError."""
+    """Read a vectorized strategy's result as portfolio weights: an array per instrument, with a value per bar.
+
+    In a row that has any weight, the missing ones are 0; a row without any is NaN. `shown` has the symbols in the order
+    in which the strategy received them. Raises ColumnsError.
+    """
     if isinstance(returned, np.ndarray) and returned.shape[1:] == (len(shown),):
         returned = dict(zip(shown, returned.T, strict=True))
     if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):

@@ -80,11 +80,17 @@ class ColumnsDefinition(Definition):
 
     @property
     def required(self) -> list[str]:
-        """Names of the other parameters after the first. Each asks for a column, or must be set by the book."""
+        """Names of the parameters without a default, except the first.
+
+        Each names a column, or must be set by the book.
+        """
         return [each.name for each in self._signature[1:] if each.default is each.empty]
 
     def values(self, settings: Mapping[str, float]) -> dict[str, object]:
-        """Return the numbers and indicators among the arguments. Raises TypeError or ValueError if they do not fit."""
+        """Return the function's arguments by name: its defaults, overridden and completed by the book's `settings`.
+
+        The frame and columns are not included. Raises TypeError or ValueError if a setting is missing or does not fit.
+        """
         offered = (*PRICES, *DATES, *self.series, "fitted", *(() if self.weights else ("symbol",)))
         for name in self.required:
             if name not in offered and name not in settings:

@@ -49,7 +49,10 @@ class Frames:
         """The table's columns, by what the frame calls them."""
 
     def first(self) -> Any:
-        """Return the frame, or the one column that the function's first parameter is named after."""
+        """Return the strategy's first argument: the frame of bars, or the one column that its parameter is named after.
+
+        A strategy that returns weights, or takes only closes, gets the column `close`.
+        """
         definition = self._definition
         if definition.first in self._table.columns:
             return self.column(definition.first)
@@ -58,7 +61,7 @@ class Frames:
         return self._frame({label: self._values(name) for label, name in self.names.items()})
 
     def column(self, name: str) -> Any:
-        """Return a series, or a frame if it has values for each instrument."""
+        """Return one column, such as `close`, as a series, or as a frame if it has values for each instrument."""
         values, kind = self._values(name), self._definition.frame
         if values.ndim > 1:
             return self._frame({symbol: values[:, n] for symbol, n in self._shown.items()})

@@ -44,7 +44,7 @@ class Table(NamedTuple):
 
 
 class Rows:
-    """Each instrument's prices and times, with the values that some series had at each bar."""
+    """Stores the bars that a vectorized strategy reads: a row of prices, time and series per instrument and bar."""
 
     def __init__(
         self, desk: Desk, definition: ColumnsDefinition, indicators: Indicators, series: Mapping[str, Input]
@@ -60,12 +60,15 @@ class Rows:
 
     @property
     def wanted(self) -> int:
-        """Number of bars on which a live book warms up. By default, they fill half of the message that brings them."""
+        """Number of past bars to load when a live book starts: the strategy's `history`, if it sets one.
+
+        Otherwise, as many as fill half of the warm-up message, up to `MAX_WARM_UP_BARS`, but at least its `warm_up`.
+        """
         room = MAX_BLOB_BYTES // 2 // self.bytes_per_bar
         return self.definition.history or max(min(room, MAX_WARM_UP_BARS), self.definition.warm_up)
 
     def append(self, bars: Bars) -> None:
-        """Add bars whose indicators are up to date."""
+        """Append a row for each newly closed bar, and drop the oldest beyond the limit. Update the indicators first."""
         values, is_member, kept = (
             self._indicators.values,
             self._indicators.is_member,
@@ -92,7 +95,7 @@ class Rows:
         return np.array(self._numbers[k][TIME :: len(self._keys)]).astype(np.int64)
 
     def table(self, k: int, symbol: str) -> Table:
-        """Return one instrument's rows."""
+        """Return the stored bars of the instrument with index `k` as a table, under the name `symbol`."""
         columns, times = dict(zip((*PRICES, "time", *self._series), self._columns(k), strict=True)), self.times(k)
         del columns["time"]
         length_s, days = period_of_bars(self._desk.bar_s), trading_days(self._desk.listed[k].calendar)

@@ -125,9 +125,10 @@ class Columns:
         return truncations.whole
 
     def answer(self, k: int, time: int) -> tuple[Answer, Ints, int]:
-        """Return the strategy's output, its times, and the index of the newest bar in it.
+        """Return a vectorized strategy's output up to the bar at `time`, the times of its rows, and that bar's row.
 
-        Raises AnswerError, or the function's own error.
+        `k` is the instrument's index. A backtest's precomputed output is used if it still fits the bars, and may go on
+        beyond that row. Raises AnswerError, or the function's own error.
         """
         if (known := self.foreseen.get(k)) and (row := known.row_at.get(time)) is not None:
             if all(self.rows.end_like(known.rows, n, counts.item(row)) for n, counts in known.counts):
@@ -184,9 +185,9 @@ class SignalRule(Rule):
         self._columns, self._has_used_close = columns, False
 
     def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
-        """Return the new target, if the signal has changed it.
+        """Return the instrument's new target position if the signal at this bar has changed it, or else None.
 
-        With `same_close`, there is no re-entry on the bar of a stop or a take-profit, as in vectorbt.
+        With `execution.at: same_close`, there is no re-entry on the bar of a stop or a take-profit, as in vectorbt.
         """
         ending = self._holding.ending
         has_stopped = ending != self.memory.ending and ending.why in ("stop", "take-profit")
@@ -258,7 +259,7 @@ class WeightsPortfolio(Portfolio):
         self._answered = -inf
 
     def answer(self, closed: Closed) -> list[Target] | None:
-        """Return the targets for the latest weights since the last call that has succeeded."""
+        """Return the targets for the strategy's newest weights, or None if it gave none since the last rebalance."""
         self._answered = self.schedule.newest if self.schedule.periods_left > 0 else -inf
         return super().answer(closed)
 

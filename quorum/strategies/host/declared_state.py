@@ -94,7 +94,7 @@ class _Pickler(pickle.Pickler):
 
 
 def signature_of(data: bytes) -> bytes:
-    """Return the signature by which this user recognizes their own pickle."""
+    """Return the HMAC of a pickle under this user's secret key, which proves on loading that they wrote it."""
     key = VARIABLES.get("QUORUM_STATE_KEY", "").encode() or _key(trust_folder() / "state-key")
     return hmac.digest(key, data, "sha256")
 

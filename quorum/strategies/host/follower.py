@@ -86,18 +86,21 @@ class Follower:
 
     @property
     def due(self) -> int:
-        """When the strategy stops waiting for late bars, and needs another input to proceed, in ns."""
+        """The time in ns at which the strategy stops waiting for late bars, or `NEVER`.
+
+        It proceeds only with the next journal entry after that.
+        """
         desk = self.running.desk
         return desk.now if desk and self._closed else self.host.due if self.host else NEVER
 
     @property
     def is_loaded(self) -> bool:
-        """Whether the book's code runs."""
+        """Whether the book's strategy and risk file are loaded and being called."""
         return self.host is not None
 
     @property
     def has_ended(self) -> bool:
-        """Whether the book is retired, or has stopped as its desk has."""
+        """Whether the book is retired, or was stopped by an error in processing its journal."""
         return self._is_stopped or self.running.is_retired
 
     def feed(self, entries: Iterable[Event]) -> None:

@@ -105,7 +105,7 @@ class History:
             self._start += 1
 
     def saved(self) -> bytes:
-        """Return the bars as the bytes of their floats."""
+        """Return the stored bars as raw float64 bytes, for `restore`."""
         return self._table[:, self._start : self._end].tobytes()
 
     def restore(self, saved: bytes) -> None:
@@ -137,7 +137,7 @@ class Histories(dict[str, History]):
         return table.tail(self.most or len(table))
 
     def of(self, symbol: str) -> History:
-        """Return an instrument's history, which is begun if there is none."""
+        """Return an instrument's `History`, and create an empty one if it has none yet."""
         if symbol not in self:
             self[symbol] = History(self.most, self)
         return self[symbol]

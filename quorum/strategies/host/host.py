@@ -47,7 +47,7 @@ class Host:
 
     @property
     def series(self) -> tuple[str, ...]:
-        """The names of the published series that the strategy reads."""
+        """The names of the external series, such as earnings, that the strategy reads."""
         return tuple(self.strategy.inputs.graph.series) if self.strategy else ()
 
     def bars_needed(self) -> dict[str, int]:

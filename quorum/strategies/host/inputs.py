@@ -153,11 +153,11 @@ class Inputs:
         return found | {name: each for name, each in self.arguments.items() if type(each) is Input}
 
     def is_warm(self, k: int) -> bool:
-        """Return whether the strategy has all that it needs to answer for an instrument."""
+        """Return whether the instrument with index `k` has had enough bars for the strategy to be called."""
         return self.indicators.are_ready(self.read, k) and not (self.rows and self.rows.missing(k))
 
     def bars_needed(self) -> list[int]:
-        """Return about how many of the book's bars must close until all series have values, by instrument."""
+        """Estimate, for each instrument, how many more bars must close until the strategy's indicators have values."""
         indicators, now_s = self.indicators, self.desk.now // NS_PER_S
         cold = {k: bar for k, bar in enumerate(self._last) if self.is_aligned or not indicators.are_ready(self.read, k)}
         basis = now_s // self.desk.bar_s, cold
@@ -168,12 +168,15 @@ class Inputs:
 
     @property
     def bars_of_history(self) -> int:
-        """How many of the book's bars fill the longest `history` that has a length, or a live book's columns."""
+        """The number of past bars, in the book's bar length, that fill the strategy's longest `history(n)`.
+
+        For a vectorized strategy, it is the number of bars that a live book loads at its start.
+        """
         bars = max([each.most or 0 for each in self.histories], default=self.rows.wanted if self.rows else 0)
         return bars * self.graph.timeframes[self.timeframe] // self.desk.bar_s
 
     def priced_at(self, holding: Holding) -> int:
-        """Return the time of an instrument's last price, in ns. Until its first one, that of the warm-up counts."""
+        """Return the time of an instrument's last price in ns, or else the end of its last warm-up bar, or else 0."""
         last = self._last[holding.index]
         return holding.market.priced_at or (last.end * NS_PER_S if last else 0)
 
@@ -190,9 +193,10 @@ class Inputs:
                     self._reinvest(name, amount)
 
     def rounds(self, closed: Closed) -> Sequence[Bars]:
-        """Return the bars of all timeframes that close with those of a period.
+        """Turn one period's closed bars into groups for `update`, adding the bars of longer timeframes that close too.
 
-        A longer bar whose last part is missing is noticed only now. It gets a round of its own, before the others.
+        There is usually one group. A longer bar whose last part is missing is noticed only now, and goes into a group
+        of its own, before the other.
         """
         if self._follows_members or self.is_aligned:
             closed = self._of_universe(closed)
@@ -222,7 +226,7 @@ class Inputs:
         return is_plain and last is not None and last.end == self.desk.listed[0].market.closed_until
 
     def note_last(self, bar: Bar) -> Candle:
-        """Store and return the last bar of a stretch that was passed straight to `update`."""
+        """Record the last of several bars that were passed straight to `update`, and return it as a `Candle`."""
         last = self._last[0] = Candle(int(bar.time), int(bar.time) + self.desk.bar_s, *bar[:5])
         return last
 
@@ -319,7 +323,10 @@ class Inputs:
             values[slot] = Reinvested(before.shares, due, last.close, last.volume if forming else 0.0)
 
     def follow_roll(self, old: int, new: int, spread: float) -> None:
-        """Carry the position's peak and age over to the next futures contract."""
+        """Carry a position's peak price and age over a futures roll, from the instrument index `old` to `new`.
+
+        The peak is shifted by `spread`, the new contract's price minus the old one's.
+        """
         values, slot = self.indicators.values, self.indicators.slot
         for series, node in self._given:
             if node.kind == "position":
@@ -329,7 +336,10 @@ class Inputs:
     # Snapshots
 
     def saved(self) -> SavedInputs:
-        """Return the state. It shares its forming bars with this object."""
+        """Return a snapshot of the indicators, history and series.
+
+        Unfinished bars are shared with it, and not copied.
+        """
         learned = {each.name: self._learned(each.index) for each in self.desk.listed}
         return SavedInputs(self.desk.bar_s, learned, self.moments.saved(), self._dividends)
 

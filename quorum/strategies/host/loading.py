@@ -79,7 +79,11 @@ def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
 
 
 def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
-    """Return the strategy that Quorum runs for a book. Raises BookError unless its file marks one."""
+    """Load a book's strategy from its file, or the built-in `ema_cross`.
+
+    Return None if it has neither. Raises BookError unless the file defines exactly one strategy, or if it has risk
+    checks but is not `risk.code`.
+    """
     if code := book.strategy.code:
         if checks_in(defined := load(code)) and code != book.risk.code:
             raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")

@@ -53,7 +53,7 @@ class Moments:
         """When the bars that have been collected are handed on without the missing ones, in ns."""
 
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
-        """Take the bars that have closed at this moment. Yield those of each period that is complete or overdue."""
+        """Add newly closed bars, and yield the bars of each period that is complete for all instruments, or overdue."""
         if not self.bars and len(closed) == len(self._missed) and len({bar.start for _, bar in closed}) == 1:
             self._missed, self._start = dict.fromkeys(self._missed, 0), closed[0][1].start  # all have come at once
             yield closed
@@ -94,7 +94,7 @@ class Moments:
         insort(self._later, (holding, bar), key=_start_of)
 
     def newest(self, holding: Holding) -> Candle | None:
-        """Return the last of an instrument's bars that wait here."""
+        """Return an instrument's newest bar that is still waiting for other instruments' bars, or None."""
         return next((bar for each, bar in reversed(self._later) if each is holding), self.bars.get(holding))
 
     def restate(self, holding: Holding, shares: float) -> None:
@@ -104,7 +104,7 @@ class Moments:
         self._later = [(each, bar.of_shares(shares) if each is holding else bar) for each, bar in self._later]
 
     def saved(self) -> Waiting:
-        """Return the state."""
+        """Return a snapshot of the bars that are waiting for other instruments' bars, and of their deadlines."""
         awaited, missed = ({holding.name: n for holding, n in each.items()} for each in (self._awaited, self._missed))
         bars, later = ([(holding.name, bar) for holding, bar in each] for each in (self.bars.items(), self._later))
         return Waiting(dict(bars), awaited, missed, self._start, later)

@@ -36,7 +36,10 @@ class Playback:
         """Those that are still to come, the latest first."""
 
     def play(self, frames: Iterable[Frame], actions: Iterable[ActionTaken] = ()) -> Iterator[Bar]:
-        """Continue with more data, and with the corporate actions of its time. Raises whatever an indicator raises."""
+        """Process more market data and its corporate actions, and yield each bar that the strategy would receive.
+
+        Raises whatever an indicator raises.
+        """
         desk = self.desk
         self._actions = sorted(actions, key=lambda each: each.observed_at)[::-1]
         for frame in frames:
@@ -62,7 +65,7 @@ class Playback:
         self.desk.now = time
 
     def values(self, bar: Bar) -> list[float]:
-        """Return the values of the parameters that are series, for the bar that was just yielded."""
+        """Return the values of the strategy's indicator and series parameters at the bar that was just yielded."""
         indicators = self.inputs.indicators
         return [frozen(indicators.values[indicators.slot(each, bar.instrument)]) for each in self.inputs.read]
 

@@ -56,9 +56,11 @@ class Portfolio:
         self._named = {name: holding for holding, own in names.items() for name in own if uses[name] == 1}
 
     def answer(self, closed: Closed) -> list[Target] | None:
-        """Return a target for each instrument that is wanted or was, if these bars end a period with new weights.
+        """Call the portfolio function if these bars end a rebalancing period, and return its weights as targets.
 
-        The first call comes as soon as the indicators have values. Raises AnswerError, or what the function raises.
+        There is a target for each instrument that has a weight now or had one before. Return None if no call is due, or
+        if the function returns None. The first call comes as soon as the indicators have values. Raises AnswerError, or
+        what the function raises.
         """
         is_member = self._inputs.indicators.is_member
         closed = [each for each in closed if each[0].instrument.traded and is_member[each[0].index]]

@@ -58,7 +58,10 @@ class Published:
                     self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))
 
     def note_missed(self, now: int) -> None:
-        """Note the series whose next number comes after a rebalance, but before any market opens for its orders."""
+        """Record in `missed` the series whose next value just misses a rebalance at `now`.
+
+        Such a value is published after `now`, but before any of the book's markets opens for the orders.
+        """
         for name, row in self._rows_read.items():
             rows = self._desk.series.get(name)
             for at in rows.observed_at[row : row + 1].tolist() if rows else ():
@@ -66,7 +69,10 @@ class Published:
                     self.missed.setdefault(name, now)
 
     def publish(self, name: str, k: int, about: int, value: float) -> None:
-        """Store a series' value for one instrument or for all, unless a value for a later date is already known."""
+        """Store a series' value for the date `about`, unless a value for a later date is already known.
+
+        `k` is the instrument's index, or `EVERY_INSTRUMENT`.
+        """
         for known in self.known if k == EVERY_INSTRUMENT else (self.known[k],):
             if name not in known or about >= known[name][0]:
                 known[name] = about, value

@@ -60,7 +60,10 @@ class RiskFile:
         self._file, self.state = code.file, Watched(float(desk.equity()), float(desk.equity()))
 
     def continue_from(self, old: RiskFile) -> None:
-        """Take the state from before a change of settings. Cash that is paid in or out is no gain or loss."""
+        """Take over peak equity, the day's opening equity and tripped breakers from before a change of settings.
+
+        Both equities are rescaled, so that cash paid in or out does not count as a gain or a loss.
+        """
         was, equity, paid = old.state, float(self._desk.equity()), float(self._desk.book.cash - old._desk.book.cash)
         factor = equity / (equity - paid) if equity > paid else 1.0
         self.state = Watched(was.peak * factor, was.day_start * factor, was.day_end, dict(was.halted))

@@ -95,7 +95,7 @@ class Rule:
 
     @property
     def state(self) -> dict[str, Any]:
-        """The declared state, by parameter."""
+        """The current values of the parameters in which the rule keeps its state between bars, by name."""
         return {name: self._values[place] for name, place in self._declared.items()}
 
     @state.setter
@@ -104,9 +104,10 @@ class Rule:
             self._values[self._declared[name]] = each
 
     def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
-        """Call the rule. Return its target if that has changed. Raises AnswerError, or whatever the rule raises.
+        """Call the rule with a closed bar, and return its target position if that has changed, or else None.
 
-        `price` is the market's, if the desk has not seen it yet.
+        `price` is the current market price, if the desk has not seen it yet. Raises AnswerError, or whatever the rule
+        raises.
         """
         if not (self._is_ready or self._becomes_ready()):
             return None
@@ -188,7 +189,10 @@ class Rule:
         return [each for each in self.memory.standing if each.want.position in positions]
 
     def memory_after_edit(self) -> Memory:
-        """Return the state from which an edited rule continues. It must resend its target, as entries were dropped."""
+        """Return a copy of what the rule last returned, to continue from after a change of the book's settings.
+
+        It is marked so that the target is sent again, because the change has dropped the pending entries.
+        """
         is_ladder = len(self.memory.standing) > 1 and not self.memory.must_state
         return deepcopy(
             replace(self.memory, standing=self._unfinished() if is_ladder else self.memory.standing, must_state=True)

@@ -101,7 +101,11 @@ class Statements(Struct):
         return differing
 
     def take_missed(self, saw: int) -> str:
-        """Return a warning about entries that the strategy withdrew by input `saw` before the book received them."""
+        """Return a warning about entry signals that were withdrawn before the book could act on them, or "".
+
+        Only withdrawals up to the journal's sequence number `saw` count. They are then forgotten, so each is reported
+        once.
+        """
         counts = {name: sum(withdrawn <= saw for _, withdrawn in own) for name, own in self.missed.items()}
         self.missed = {name: later for name, own in self.missed.items() if (later := [x for x in own if x[0] > saw])}
         names = ", ".join(name if count == 1 else f"{name} ({count} times)" for name, count in counts.items() if count)

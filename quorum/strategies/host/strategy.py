@@ -112,7 +112,7 @@ class StrategyHost:
 
     @property
     def reads_only_bars(self) -> bool:
-        """Whether this is a rule for one instrument that needs nothing but its bars to answer them."""
+        """Whether the strategy is a rule on a single instrument whose inputs all come from that instrument's bars."""
         return len(self._asked) == 1 and self._asked[0] is not None and self.inputs.follow_from_bars
 
     def run_ahead(self, bars: Iterable[tuple[Bar, int]]) -> tuple[int, Target | None]:
@@ -150,7 +150,7 @@ class StrategyHost:
         locate(error, self.file, f"on the bar{name} that opened at {moment(period[0][1].start * NS_PER_S)} UTC")
 
     def state(self, targets: list[Target], now: int, journal: Journal) -> None:
-        """Pass targets to the journal, as the answer to its newest entry."""
+        """Pass target positions to `journal` in a `TargetsStated` event that answers the newest journal entry."""
         book, seq, portfolio = self._desk.book.name, self._desk.seq, self._portfolio
         journal(
             TargetsStated(
@@ -166,7 +166,10 @@ class StrategyHost:
         )
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Sequence[Event]:
-        """Follow corporate actions, published numbers and history. Return what an operator should know."""
+        """Update the strategy's inputs for a corporate action, a series' value or warm-up data.
+
+        Return any warnings. `entry` is a journal entry, and `events` are what the desk has produced from it.
+        """
         if type(entry) is ActionTaken:
             for action in events:
                 if isinstance(action, ActionApplied):
@@ -242,7 +245,7 @@ class StrategyHost:
         )
 
     def restore(self, saved: SavedStrategy) -> None:
-        """Continue from a state."""
+        """Restore the strategy's indicators, last answers and own state from a snapshot that `saved` has returned."""
         self.inputs.restore(saved.inputs)
         self._note_rolls(saved.rolled_into)
         self._warnings, self._checks_series = saved.warnings, saved.checks_series

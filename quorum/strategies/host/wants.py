@@ -34,7 +34,10 @@ _REMOVABLE = "stop", "take_profit", "trail_pct"
 
 
 def checked(answer: Any) -> Want:
-    """Return a number or a `Want` as a `Want` of floats; numpy's numbers count too. Raises AnswerError."""
+    """Validate what a rule has returned, a number or a `Want`, and return it as a `Want` of plain floats.
+
+    NumPy's numbers count too. Raises AnswerError if a value is invalid, or contradicts another.
+    """
     if type(answer) is float:
         return Want._make((answer, *_NO_TERMS))
     fields: tuple[Any, ...] = answer if type(answer) is Want else Want(answer)
@@ -59,7 +62,7 @@ def checked(answer: Any) -> Want:
 
 
 def sizes_up_to(most: int) -> str:
-    """Return the range of valid positions in words."""
+    """Describe the valid range of a rule's position for an error message. `most` is the highest allowed leverage."""
     return "from -1 to 1, " + (f"or up to {most} times that for leverage" if most > 1 else "since `risk` states a size")
 
 

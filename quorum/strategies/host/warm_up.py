@@ -56,9 +56,10 @@ def in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
 
 
 def adopt(inputs: Inputs, series: bytes) -> str:
-    """Load warmed-up indicator state for each instrument that then is ready sooner.
+    """Load precomputed indicator state, the encoded `SavedInputs` in `series`, into a strategy's `inputs`.
 
-    Return an error text if it does not fit.
+    An instrument takes it only if that shortens its warm-up or lengthens its history. Return why the state could not be
+    used, or an empty string.
     """
     own, trial = inputs.saved(), Inputs(inputs.desk, inputs.parameters)
     try:

@@ -14,13 +14,19 @@ log = getLogger("quorum.worker")
 
 
 def note_crash(part: str) -> None:
-    """Log the exception that is being handled, and remember that it has ended a part which will be restarted."""
+    """Log the exception that is being handled as a crash of `part`, a component that will be restarted.
+
+    The crash is remembered, so that the process does not exit with 0.
+    """
     CRASHES.add(part)
     log.critical("restarting after a crash", extra={"part": part}, exc_info=True)  # noqa: LOG014 - called by handlers
 
 
 def watch_threads() -> None:
-    """Count it as a crash if an exception ends a thread in Quorum's code. Python only prints it."""
+    """Install a hook that records a crash whenever an exception ends a thread in Quorum's code.
+
+    The process then does not exit with 0. By itself, Python would only print the exception.
+    """
     print_it = threading.excepthook
 
     def on_exception(ended: threading.ExceptHookArgs) -> None:

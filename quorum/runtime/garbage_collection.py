@@ -28,9 +28,10 @@ def gc_paused(*, is_lasting: bool = False) -> Iterator[None]:
 
 
 def freeze() -> None:
-    """Exempt all objects from collection, for when they will last until the process ends.
+    """Exempt all existing objects from garbage collection.
 
-    Not with DuckDB or PyTorch's Triton loaded: their bindings would report the frozen objects as leaked.
+    Call it when they will last until the process ends. It does nothing if DuckDB or PyTorch's Triton is loaded: their
+    bindings would report the objects as leaked.
     """
     if sys.modules.keys().isdisjoint(("duckdb", "triton")):
         gc.freeze()

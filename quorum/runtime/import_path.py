@@ -12,14 +12,15 @@ STANDARD_LIBRARY = os.path.dirname(os.__file__)
 
 
 def safe_variables() -> dict[str, str]:
-    """Return the environment variables to set for a Python process, which passes them on to its own children."""
+    """Return the environment variables that keep the working directory off a child Python's import path."""
     return {"PYTHONSAFEPATH": "1", "PYTHONPATH": os.pathsep.join(_named())}
 
 
 def make_safe() -> None:
-    """Make the import path safe for this process, and for all that it starts from now on.
+    """Take the working directory off the import path of this process, and of all that it starts from now on.
 
-    Python has made PYTHONPATH's entries absolute, so all that precedes the standard library goes, unless it is named.
+    It may hold a stranger's files. Entries before the standard library are removed unless PYTHONPATH names them by an
+    absolute path, and so are all relative entries.
     """
     named = {os.path.normpath(each) for each in _named()}
     first = sys.path.index(STANDARD_LIBRARY) if STANDARD_LIBRARY in sys.path else 0

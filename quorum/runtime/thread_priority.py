@@ -16,7 +16,7 @@ MAX_SHARE, BURST_S = 0.8, 0.1
 
 
 class Priority:
-    """One thread does urgent work, and any others give way."""
+    """Lets one thread's urgent work, such as a trading decision, pause other threads where they call `give_way`."""
 
     def __init__(self) -> None:
         self._free, self._paid_until_s = threading.Event(), 0.0

@@ -87,7 +87,7 @@ def serve(
 
 
 def announce(access: Access, host: str, port: int) -> None:
-    """Print a link that logs in, or how to get one if the output may be logged."""
+    """Print the server's login link or, if the output is not a terminal and may be logged, how to get one."""
     from quorum.api.security.access import LOOPBACK, in_url
     from quorum.api.security.credentials import USUAL
 

@@ -20,7 +20,7 @@ Curve = tuple[Ints, Floats]
 
 
 class Candles(msgspec.Struct, frozen=True):
-    """Candles as columns. Intervals without market data are left out, and a report has only closes."""
+    """OHLCV candles as columns, without intervals that had no data. In a report, only times and closes are set."""
 
     time_s: list[int] = []
     close: list[float] = []
@@ -31,7 +31,7 @@ class Candles(msgspec.Struct, frozen=True):
 
 
 class Shares(msgspec.Struct, frozen=True):
-    """Restates an instrument's prices in the shares of one day, so that a split is no jump."""
+    """Adjusts an instrument's prices for stock splits, to the shares of one day, so that a chart has no jumps."""
 
     splits: list[tuple[int, float]]
     """Time in ns, and new shares per old one."""
@@ -69,6 +69,10 @@ def joined(bars: Floats, time_s: Ints, factor: Floats) -> Candles:
 
 
 def candle_of(at: T, interval_s: int) -> T:
-    """Return the start, in s, of the candle of a time in ns. What a bar's close causes belongs to that bar."""
+    """Return the start, in seconds, of the candle of length `interval_s` that contains the time `at`, in ns.
+
+    A time exactly on a boundary belongs to the candle that ends there, so that what a bar's close causes is shown on
+    that bar.
+    """
     origin_s = 0 if interval_s % WEEK_S else FIRST_MONDAY_S
     return (at - (1 + origin_s * NS_PER_S)) // (interval_s * NS_PER_S) * interval_s + origin_s

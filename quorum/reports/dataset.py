@@ -56,7 +56,7 @@ class Example(NamedTuple):
 
     @property
     def label(self) -> Label:
-        """Outcome of the answer."""
+        """How the answer turned out: "correct", "wrong", "hold", or "unmeasured" if no outcome is known."""
         if self.verdict.action == "HOLD":
             return "hold"
         if self.outcome is None:
@@ -202,7 +202,7 @@ FORMATS: Mapping[Format, Callable[[Example], dict[str, Any]]] = {"chat": _chat, 
 
 
 class Written(msgspec.Struct, frozen=True, kw_only=True):
-    """One file of a dataset."""
+    """The name, size, digest and line counts of one file of a fine-tuning dataset."""
 
     name: str
     lines: int
@@ -230,7 +230,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 def export(
     runs: Sequence[Path], out: Path, form: Format, share: float, at: int | None, only: str, model: str
 ) -> Manifest:
-    """Write a dataset into a new folder. Raises ArchiveError, and writes nothing, if there is nothing to export."""
+    """Export runs' questions and answers as a fine-tuning dataset in a new folder, and return its manifest.
+
+    Questions from `at` on, in ns, are for validation, or else the newest `share` of them. `only` is "all" or "correct",
+    and `model` selects one model unless it is empty. Raises ArchiveError, and writes nothing, if there is nothing to
+    export.
+    """
     check_new(out)
     examples = [example for example in read_examples(runs, model) if only == "all" or example.label == "correct"]
     if not examples:

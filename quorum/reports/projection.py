@@ -91,7 +91,7 @@ class Projection:
             handler(self, event)
 
     def begin_day(self, at: int, profit: Decimal) -> None:
-        """Count today's profit from here, unless the day of `at` has begun already."""
+        """Start a new day's profit count if `at` is on a later UTC day. `profit` is the total since the book began."""
         day = at // NS_PER_DAY
         if self.day is None:
             self.day = day
@@ -115,13 +115,16 @@ class Projection:
 
     @property
     def halt_status(self) -> Status | None:
-        """The status that results from `halt`."""
+        """The status that a pause or a kill causes: "paused", "closing" (not yet flat) or "killed"; or else None."""
         if control.KillSwitchPulled in self.halts:
             return "closing" if self.positions or self.orders else "killed"
         return "paused" if self.halts else None
 
     def failure(self, processed: int) -> str:
-        """Return why the book has stopped; empty if the desk has since `processed` the entry at which it failed."""
+        """Return the internal error that has stopped the book, or "" if there is none.
+
+        `processed` is the last journal entry that the desk has completed. A failure at or before it is over.
+        """
         failed = self._failure
         if failed is None or processed >= failed.seq:
             return ""

@@ -56,7 +56,7 @@ def run_matrix(
 
 
 def pool_of(ray: str | None, workers: int | None) -> Pool:
-    """Return a Ray cluster, or processes of this machine."""
+    """Return a pool for backtests: the Ray cluster at `ray`, or else local processes, by default one per core."""
     if ray:
         from quorum.research.experiments.ray_cluster import RayPool
 

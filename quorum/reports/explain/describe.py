@@ -65,7 +65,7 @@ def describe(event: Event) -> str:
 
 
 def setting_of(limit: str) -> str:
-    """Return the path of the setting that a refusal names, or an empty string if it names none."""
+    """Return the full path of a limit that a rejection names, such as `risk.order_pct`; "" if it is no setting."""
     head, _, rest = limit.partition(".")
     if head in RiskSettings.__struct_fields__:
         return f"risk.{limit}"
@@ -186,7 +186,7 @@ def _recalled(e: trades.TradesRecalled) -> str:
 
 
 def describe_neighbour(e: trades.Neighbour) -> str:
-    """Return how a similar trade ended, and how much it counts."""
+    """Describe a past trade that resembles a proposed one: its return, its similarity and its weight."""
     ended = f"#{e.number} {e.instrument} closed {moment(e.closed_at)} UTC with {percent(e.return_pct)}"
     return f"{ended}, similarity {e.similarity:.2f}, weight {e.weight:.2f}"
 
@@ -217,7 +217,7 @@ def _stated(e: targets.TargetsStated) -> str:
 
 
 def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), most: int = 5) -> str:
-    """Return the largest weights of a portfolio."""
+    """Describe a portfolio's `most` largest weights in words. `keeps` names the positions that it leaves unchanged."""
     largest = sorted(filter(weights.get, weights), key=lambda name: -abs(weights[name]))
     listed, more = ", ".join(f"{100 * weights[x]:.4g} % in {x}" for x in largest[:most]), len(largest[most:])
     kept = f", apart from {len(keeps):,} left as they are" if keeps else ""

@@ -37,13 +37,14 @@ class Finder(Protocol):
 
     @property
     def where(self) -> str:
-        """Name of the place in messages."""
+        """What messages call the run, cassette or lake that is searched."""
         ...
 
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
-        """Yield the events of these types, all of one topic, that contain one of the marks, in the order of the place.
+        """Yield the events of these types whose JSON contains one of the byte patterns in `marks`, in stored order.
 
-        `span` limits their `observed_at` if the place can use it. Raises QuorumError if the place cannot be read.
+        The types must belong to one topic. `span` limits `observed_at`, but an implementation may ignore it. Raises
+        QuorumError if the events cannot be read.
         """
         ...
 

@@ -60,7 +60,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Cited(msgspec.Struct, frozen=True, kw_only=True):
-    """A part of the question and the event that it shows, if that was found."""
+    """One part of a model's prompt, with the event that it quotes, such as a bar or a news item, if that was found."""
 
     part: CitingPart
     event: Event | None = None
@@ -90,7 +90,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def difference(self) -> str:
-        """One sentence on how the record contradicts itself; empty if it does not."""
+        """A sentence on how the rebuilt prompt differs from the one that was recorded or sent; empty if they match."""
         if not self.prompt_is_recorded:
             return f"verdict {self.verdict.id}: its question does not match the recorded digest"
         for call in self.calls:

@@ -69,10 +69,11 @@ class WhyNot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: bool = False, only: str = "") -> WhyNot:
-    """Return what kept a book from opening a position after a journal entry.
+    """Return what kept a book from opening a position after the journal entry `seq`, and the trades that it missed.
 
-    Misses go back to `since`, by default a day or `RECENT_BARS`, whichever is longer. `each` leaves them ungrouped.
-    `only` limits the obstacles to one instrument.
+    Rejected entries and failed votes are listed from `since`, in ns, by default for a day or `RECENT_BARS` bars,
+    whichever is longer. `each` lists them all, and not just the nearest miss for each reason. `only` limits the
+    obstacles to one instrument.
     """
     state, book = timeline.state_at(seq), timeline.book_at(seq)
     found = {}

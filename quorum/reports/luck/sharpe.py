@@ -63,7 +63,7 @@ def minimum_track_record(record: Record, threshold: float = 0.0) -> float:
 
 
 def minimum_backtest_years(trials: float, annual_sharpe: float) -> float:
-    """Return the length below which the best of `trials` without skill is expected to reach `annual_sharpe`."""
+    """Return the years of data needed so that the best of `trials` is not expected to reach `annual_sharpe` by luck."""
     return (expected_maximum(trials) / annual_sharpe) ** 2 if annual_sharpe > 0 else inf
 
 

@@ -107,11 +107,12 @@ def judge(
     cash: Floats | None = None,
     trades: int | None = None,
 ) -> Verdict:
-    """Judge the column `chosen` of daily returns, which have one column for each run that it was chosen from.
+    """Test whether the daily returns of a chosen run are more than luck, given the runs that it was chosen from.
 
-    `trials` counts all different runs on the data, these included; the others are taken to be independent.
-    `benchmark` has the daily returns of buy and hold, and `trades` is the number of the chosen run's round trips.
-    `cash` is what cash earned, in the shape of `returns`. Interest is no skill, so only the rest is judged.
+    `returns` has one column per run, and `chosen` is the index of the one to test. `trials` counts all different runs
+    on the data, these included; the others are taken to be independent. `benchmark` has the daily returns of buy and
+    hold, and `trades` is the number of the chosen run's round trips. `cash` is what cash earned, in the shape of
+    `returns`. Interest is no skill, so only the rest is judged.
     """
     growth = float(np.prod(1 + returns[:, chosen]))
     if cash is not None:
@@ -133,9 +134,10 @@ def judge(
 
 
 def edges_of(returns: Floats, market: Floats) -> Floats:
-    """Return each column less its regression on the market; what remains has the mean alpha.
+    """Return each column of daily returns minus the part that the market explains. The mean of the rest is alpha.
 
-    The day before is a regressor too (Dimson 1979), because a position with a stale price follows the market late.
+    The regression also uses the market's previous day (Dimson 1979), because a position with a stale price follows the
+    market late.
     """
     factors = np.column_stack((market, np.append(0.0, market[:-1])))
     betas = np.linalg.lstsq(factors - factors.mean(axis=0), returns, rcond=None)[0]

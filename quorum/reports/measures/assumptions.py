@@ -21,7 +21,7 @@ _WHY_UNUSED = {
 
 
 def notes(book: Book, unused: Unused) -> Iterator[str]:
-    """Yield a sentence on the assumed settings, and one on each kind of unused data."""
+    """Yield a sentence on the instrument settings that a run only assumed, and one on each kind of unused data."""
     alike: dict[str, list[str]] = {}
     for each in book.instruments:
         if each.traded and (words := [text for name, text in _in_words(each, book).items() if name in each.assumed]):
@@ -35,7 +35,7 @@ def notes(book: Book, unused: Unused) -> Iterator[str]:
 
 
 def caveats(book: Book, unused: Unused) -> Iterator[str]:
-    """Yield the assumptions and omissions that could change the result by much."""
+    """Yield warnings on imported funding rates that a run did not pay, and on instruments of unknown currency."""
     if "funding" in unused:
         yield f"{_named(unused['funding'])}: the imported funding rates were not paid; set `kind: perpetual`."
     if "funding without prices" in unused:

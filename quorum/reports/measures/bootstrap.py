@@ -27,7 +27,10 @@ class Interval(NamedTuple):
 
 
 def stationary_indices(rows: int, samples: int = SAMPLES, *, block: float | None = None, seed: int = 0) -> Ints:
-    """Return row numbers of shape [samples, rows]. `block` is the mean length of a block; by default ∛rows."""
+    """Draw resamples of a series by the stationary block bootstrap, as row indexes of the shape [samples, rows].
+
+    `block` is the mean length of a block; by default ∛rows.
+    """
     return np.concatenate([*_batches(rows, samples, block, seed)])
 
 
@@ -53,11 +56,11 @@ class Resamples:
             self.counts[n] = np.bincount(drawn, minlength=rows)
 
     def means(self, values: Floats) -> Floats:
-        """Return the means of the values."""
+        """Return the mean of `values` in the original sample, followed by its mean in each resample."""
         return self.counts @ values / len(values)
 
     def covariances(self, one: Floats, other: Floats) -> Floats:
-        """Return the covariances of two series; exactly 0 if the first is constant."""
+        """Return the covariance of two series in the original sample and in each resample; 0 if `one` is constant."""
         centered = one - one.mean()
         return self.means(centered * other) - self.means(centered) * self.means(other)
 

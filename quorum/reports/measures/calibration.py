@@ -21,7 +21,7 @@ DIGITS = 6
 
 
 class Bin(msgspec.Struct, kw_only=True):
-    """Predictions whose confidence is in one tenth of the scale."""
+    """One point of a reliability curve: the hit rate of predictions in a range of confidence, such as 0.6 to 0.7."""
 
     confidence_from: float
     """Lower bound, inclusive. The bin is a tenth wide; the last one includes 1."""

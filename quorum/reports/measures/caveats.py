@@ -73,7 +73,7 @@ def of_trading(
 
 
 def of_intervals(book: Book) -> Iterator[str]:
-    """Yield a warning if scheduled questions are skipped, or if some midnights have no mark of equity."""
+    """Yield warnings if `analysts.deadline_s` causes skipped questions, or `mark_every_min` does not divide a day."""
     every_min, deadline_s = book.analysts.every_min, book.analysts.deadline_s
     if book.asked and deadline_s > 60 * every_min:
         yield (
@@ -166,7 +166,7 @@ def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[str]:
 
 
 def of_web_search(book: Book) -> dict[str, str]:
-    """Return a caveat, by its kind, for each model that searches the web."""
+    """Return a warning for each model that searches the web and so could see the future, keyed by a short label."""
     return {
         f"web search of {name}": f"The model {name!r} searches the web, so in a backtest it can read what happened"
         f" next, and the budget may miss the fees for searches; change models.{name}.{setting}."
@@ -275,7 +275,10 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
 
 
 def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
-    """Yield a warning for each series that became known between a rebalance, whose time is given, and the next open."""
+    """Yield a warning for each external series whose new value became known just too late for a rebalance.
+
+    `missed` has the time of the first such rebalance, in ns, by the name of the series.
+    """
     for name, at in missed.items():
         yield (
             f"The series {name!r} just missed a rebalance, first that of {formats.moment(at)} UTC: its value became"
@@ -285,7 +288,11 @@ def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
 
 
 def of_columns(doubted: Sequence[str]) -> dict[str, str]:
-    """Return warnings, by kind, about a vectorized strategy's output, such as a column name that looks misspelled."""
+    """Return warnings about the output of a `@columns` strategy, keyed by a short label.
+
+    In `doubted`, "history" means that it needs more bars than a live book keeps, and "weights" that its weights look
+    like signals. Other entries name columns of stop or take-profit levels that changed during a trade.
+    """
     if "history" in doubted:
         return of_columns([each for each in doubted if each != "history"]) | {
             "long history": "The function's answers depend on more than the 5,000 bars that a live book keeps by"
@@ -502,7 +509,10 @@ def _silence(book: Book, model: str, reason: str) -> str:
 
 
 def decided_by(book: Book, questions: QuestionRecord | None) -> str:
-    """Return one sentence on who decided; empty if the book asks no models. `questions` is None without a full log."""
+    """Return a sentence on whether a run traded by the vote alone or with a rule, and how many votes gave a signal.
+
+    It is empty if the book has no voters. `questions` is None without a full log, and the counts are then left out.
+    """
     voters, agree, rule = book.analysts.models, book.consensus.agree, book.strategy.rule
     if not voters:
         return ""
@@ -554,7 +564,10 @@ def of_failures(
 
 
 def of_fallback(book: Book) -> dict[str, str]:
-    """Return a warning, by kind, if a fallback model may have decided votes and the run did not count how often."""
+    """Return a warning that a book's fallback voter may have decided alone, for results that do not count how often.
+
+    Its key is "fallback". The dict is empty if the book has no fallback or no external model.
+    """
     fallback = book.consensus.fallback
     if not fallback or not any(book.models[name].is_outside for name in book.analysts.models):
         return {}

@@ -105,9 +105,10 @@ def _nearest_in_time(first: Ints, second: Ints, since: int) -> tuple[int, int]:
 
 
 def spread_times(book: Book, future: Instrument) -> set[int]:
-    """Return when the spread to the next contract is sampled: the last 30 bars before the roll, and 96 hours.
+    """Return the times, in ns, at which to sample the price difference between a future and its next contract.
 
-    A contract that trades thinly may have no price near the roll, and the hours reach across a long weekend.
+    They are each of the last 30 bars before the roll and, with intraday bars, each of the last 96 hours. A contract
+    that trades thinly may have no price near the roll, and the hours reach across a long weekend.
     """
     bar_ns = book.features.bar_s * NS_PER_S
     grids = (bar_ns, 30), (3_600 * NS_PER_S, 96 if bar_ns < NS_PER_DAY else 0)
@@ -136,11 +137,13 @@ def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: 
 def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book) -> Floats:
     """Return the value, at each of `times`, of a book's cash split equally over its instruments and held.
 
-    Each instrument is bought at its first price with one taker fee, and its share stays in cash until then. Its value
-    is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, a
-    rate acts on the whole of what is bought with exchanged cash, and otherwise on the gain only. Of a dated universe,
-    only the first members are bought: later ones joined because they had risen. One without any price in the run, such
-    as a ticker's former owner, gets no share. A chain of futures gets one share, which rolls without a fee.
+    Each instrument is bought at its first price with one taker fee, and its part stays in cash until then. Its value is
+    cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, an exchange
+    rate applies to the whole value of what is bought with exchanged cash, and otherwise to the gain only.
+
+    If the universe changes over time, only its first members are bought: later ones joined because they had risen. An
+    instrument without any price in the run is left out. A chain of futures counts as one instrument, which rolls
+    without a fee.
     """
     cash = float(book.cash)
     start = max([*times[:1].tolist(), min(each.member_times[0] for each in book.instruments if each.traded) * NS_PER_S])

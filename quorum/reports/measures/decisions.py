@@ -65,7 +65,7 @@ class ModelRecord(msgspec.Struct, kw_only=True):
 
 
 class TextRecord(msgspec.Struct, kw_only=True):
-    """Tweets and news that were vetted, discarded and flagged, the latter two by reason."""
+    """Counts of the tweets and news that a run's filters passed, discarded or flagged, the latter two by reason."""
 
     vetted: int = 0
     discarded: dict[str, int] = {}
@@ -73,7 +73,7 @@ class TextRecord(msgspec.Struct, kw_only=True):
 
 
 class QuestionRecord(msgspec.Struct, kw_only=True):
-    """How the questions to the models ended."""
+    """Counts of how a run's questions to the voters ended: in which consensus, or why without one."""
 
     consensus: dict[str, int] = {}
     """Questions that ended in a consensus, by action."""
@@ -99,7 +99,7 @@ class QuestionRecord(msgspec.Struct, kw_only=True):
 
 
 class RiskRecord(msgspec.Struct, kw_only=True):
-    """What risk decided about the proposals."""
+    """Counts of a run's trades that the risk checks approved, reduced or rejected, and of its breaker trips."""
 
     approved: int = 0
     clamped: int = 0
@@ -112,7 +112,10 @@ class RiskRecord(msgspec.Struct, kw_only=True):
 
 
 class Decisions:
-    """Counts what a run decided, and keeps the first `LISTED` events of each list."""
+    """Counts a run's model answers, votes, filtered texts and risk decisions.
+
+    It also keeps the first `LISTED` filtered texts, rejected trades and breaker events, for the report.
+    """
 
     def __init__(self) -> None:
         self.models: dict[str, ModelRecord] = defaultdict(ModelRecord)

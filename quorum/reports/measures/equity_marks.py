@@ -45,7 +45,7 @@ class Priced(NamedTuple):
 
     @classmethod
     def at(cls, times: Sequence[Ints]) -> Priced:
-        """Summarize the times of prices, which come in parts."""
+        """Return the earliest and the latest time in several arrays of price times; 0 if there are no arrays."""
         first, last = min((int(at.min()) for at in times), default=0), max((int(at.max()) for at in times), default=0)
         return cls(first, last)
 

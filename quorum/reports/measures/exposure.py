@@ -37,7 +37,7 @@ class Exposure:
         self._keys, self._amounts = Column[int]("q"), Column[float]("d")
 
     def add(self, booked: Booked) -> None:
-        """Add the next booking of the log."""
+        """Record the position after the log's next fill, adjustment or corporate action. Payments are ignored."""
         if booked.quantity is not None:
             is_inside_bar = bool(booked.order) and booked.observed_at == booked.at  # it precedes the bar's close
             self._keys.extend((self._places[booked.instrument], booked.at - is_inside_bar, booked.observed_at))

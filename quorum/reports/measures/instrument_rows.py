@@ -21,13 +21,16 @@ class ByInstrument:
         self.present = self.instrument[self.firsts]
 
     def shift(self, column: np.ndarray, carried: np.ndarray) -> np.ndarray:
-        """Return the value of each row's predecessor. The first comes from `carried`, and the last is left there."""
+        """Return, for each row, the value of `column` in the previous row of the same instrument.
+
+        An instrument's first row gets its value in `carried`, which is then updated to its last value in this batch.
+        """
         previous = np.roll(column, 1)
         previous[self.firsts], carried[self.present] = carried[self.present], column[self.lasts]
         return previous
 
     def running_max(self, column: Ints, carried: Ints) -> Ints:
-        """Return the highest value of each row's instrument so far."""
+        """Return the running maximum of `column` within each instrument, starting from its value in `carried`."""
         highest = np.maximum(column, carried[self.instrument])
         falls = (highest[1:] < highest[:-1]) & (self.instrument[1:] == self.instrument[:-1])
         for k in set(self.instrument[1:][falls].tolist()):

@@ -41,7 +41,7 @@ class LateBars:
         self._desk.measures_bars = False
 
     def find(self, frame: Frame, rows: ByInstrument) -> list[int]:
-        """Return the places of the frame's late bars in the order of `rows`."""
+        """Return the indexes of the bars that arrived after their period had closed, counted in the order of `rows`."""
         is_bar = frame.kind == BAR
         at = np.where(is_bar, frame.number, frame.occurred_at)[rows.order] // NS_PER_S
         is_uniform = is_bar.all() and (frame.values[:, 5] == frame.values[0, 5]).all()

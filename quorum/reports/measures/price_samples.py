@@ -47,7 +47,7 @@ def _prices_of(frame: Frame) -> Floats:
 
 
 class PriceSampler:
-    """Collects price samples frame by frame, in temporary files."""
+    """Samples each instrument's prices for a run's report: the first, and the last of every `mark_every_min`."""
 
     def __init__(self, book: Book) -> None:
         """Sample once per `mark_every_min` of the book."""
@@ -88,7 +88,7 @@ class PriceSampler:
             column.extend(values.tobytes())
 
     def prices(self) -> Prices:
-        """Return the samples by instrument. A first price that is also the last of its interval is there once."""
+        """Return each instrument's sampled times, in ns, and prices. The first price is not listed twice."""
         seen, size = np.flatnonzero(self._ends), len(self._instruments)
         parts = zip(*(map(np.asarray, column.batches()) for column in self._samples), strict=True)
         counts = np.bincount(seen, minlength=size) + sum(

@@ -27,7 +27,7 @@ def by_importance(*caveats: str) -> tuple[str, ...]:
 
 
 def digest(caveats: Iterable[str]) -> str:
-    """Return a line for each caveat, but only one for all routine ones."""
+    """Shorten caveats for display: each gets a line, but routine ones, such as missing dividends, share one."""
     distinct = dict.fromkeys(caveats)
     lines = [each for each in distinct if not _rank(each)]
     if names := [name for phrase, name in _IN_SHORT.items() if any(phrase in each for each in distinct)]:

@@ -98,7 +98,7 @@ class Score(msgspec.Struct, kw_only=True):
 
 
 class Outcomes:
-    """Collects outcomes as packed records, and measures the BUYs and SELLs among them."""
+    """Collects how the price moved after each verdict, and scores the BUYs and SELLs among them."""
 
     def __init__(self, events: Iterable[OutcomeMeasured] = ()) -> None:
         self._symbols, self._models = (defaultdict[str, int](count().__next__) for _ in range(2))
@@ -125,7 +125,7 @@ class Outcomes:
                 yield name, own
 
     def calibrations(self) -> dict[str, Calibration]:
-        """Measure each model, by name. The vote comes last, under `VOTE_NAME`."""
+        """Return how well each model's confidence matched its hit rate. The vote comes last, under `VOTE_NAME`."""
         return {name: _calibration(own) for name, own in self._by_model()}
 
     def scorecard(self, by: Collection[str]) -> list[Score]:
@@ -156,7 +156,7 @@ def _calibration(records: NDArray[Any]) -> Calibration:
 
 
 def outcome_row(outcome: OutcomeMeasured, symbol: int) -> tuple[Any, ...]:
-    """Return the values of the OUTCOME columns. `symbol` is the code of the instrument."""
+    """Convert a prediction's outcome to a row with the columns of `OUTCOME`. `symbol` is its instrument's number."""
     return (
         outcome.observed_at - outcome.horizon_ms * NS_PER_MS,
         outcome.observed_at,

@@ -16,7 +16,7 @@ NOTABLE_ROUNDING_BPS = 1
 
 
 class Slippage:
-    """Totals over a run's fills, in the book's currency. A cost is positive."""
+    """Adds up what a run's fills paid beyond the market's price, in the book's currency. A cost is positive."""
 
     def __init__(self, book: Book) -> None:
         self._book, self._stated = book, exact(book.venue.slippage_bps) / BPS
@@ -28,9 +28,10 @@ class Slippage:
         """What the fills were worth at the market's price."""
 
     def add(self, fill: OrderFilled, order: OrderRequested, intended: Decimal, size: Decimal) -> Decimal:
-        """Add a fill, and return what it paid. `size` is its value per unit of price.
+        """Add a fill to the totals, and return its slippage in the book's currency.
 
-        A real venue does not report the market's price, so its fills are compared with the `intended` one.
+        `size` converts a price difference to money: quantity times multiplier times exchange rate. A real venue does
+        not report the market's price, so its fills are compared with the `intended` one.
         """
         market = intended if fill.market_price is None else fill.market_price
         paid, notional = (fill.price - market) * (size if fill.side == "buy" else -size), abs(market) * size
@@ -46,7 +47,7 @@ class Slippage:
         return float(self.paid / self.notional * BPS) if self.notional else 0.0
 
     def caveats(self) -> Iterator[str]:
-        """Yield a warning if the book's tick sizes make its fills notably differ from its slippage."""
+        """Yield a warning if rounding to tick sizes made the slippage differ notably from `venue.slippage_bps`."""
         if abs(self.rounding) * BPS > NOTABLE_ROUNDING_BPS * self.notional:
             has_spot = any(each.kind == "spot" and each.tick_size for each in self._book.instruments)
             advice = " If the prices are adjusted for splits or dividends, remove tick_size." if has_spot else ""

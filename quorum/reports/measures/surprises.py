@@ -31,7 +31,7 @@ class Surprises:
         self._drifted, self._most_drift_pct = 0, 0.0
 
     def approve(self, entry: TradeApproved) -> None:
-        """Note an entry's levels, and the price at which it was sized."""
+        """Record an approved entry's stop and take-profit distances, and the price at which it was sized."""
         price = float(entry.price)
         self.unfilled[entry.instrument] = entry
         if entry.limit_price or entry.trigger_price:
@@ -51,7 +51,7 @@ class Surprises:
             self._most_drift_pct = max(self._most_drift_pct, drift_pct)
 
     def caveats(self, book: Book) -> Iterator[str]:
-        """Yield a sentence for each finding."""
+        """Yield a warning for each likely mistake: costs or stops in the wrong unit, or entries far from their size."""
         costs = {name: getattr(book.venue, name) for name in ("taker_bps", "maker_bps", "slippage_bps", "spread_bps")}
         if tiny := [f"venue.{name} is {bps:g}" for name, bps in costs.items() if 0 < bps <= TINY_BPS]:
             yield f"{' and '.join(tiny)}, which is next to nothing. The unit is basis points: for 0.1 %, write 10."

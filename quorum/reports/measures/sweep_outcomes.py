@@ -46,7 +46,7 @@ class VoteDay(NamedTuple):
 
 
 class Votes(msgspec.Struct, frozen=True):
-    """How a run's voters answered, and what followed."""
+    """A run's votes, their daily scores against price moves, the models' cost, and the share of failed answers."""
 
     failed_share: float = 0.0
     """Share of the answers that are missing, invalid or late."""
@@ -123,7 +123,10 @@ _FIGURES = ("orders", "fills", "breakers", "fees", "end_equity", "metrics")
 
 
 def ranked(outcomes: Iterable[Outcome]) -> list[Outcome]:
-    """Sort the outcomes that did not fail, as `HOW_RANKED` describes."""
+    """Sort a sweep's results by final equity, the highest first, and drop those that failed.
+
+    Runs that stopped trading early, or never traded, come last.
+    """
     done = [outcome for outcome in outcomes if not outcome.failure]
     return sorted(done, key=lambda outcome: (not outcome.traded_to_the_end, -outcome.end_equity))
 

@@ -80,7 +80,7 @@ class Booked(Change):
 
 
 class Fill(msgspec.Struct, frozen=True, gc=False):
-    """One fill or payout of shares, and the book's equity at that moment."""
+    """One fill, or shares paid out in cash at a split or a delisting, with the book's equity just after it."""
 
     booked: Booked
     equity: Decimal
@@ -88,9 +88,10 @@ class Fill(msgspec.Struct, frozen=True, gc=False):
 
 
 class Bookings(Spool[Booked]):
-    """A run's bookings by time. The changes of one position keep their order.
+    """A run's fills, payments, adjustments and corporate actions, sorted by when they occurred.
 
-    A book learns of a fill when its bar closes, so with funding or several exchanges the log has another order.
+    The log may have another order, because a book learns of a fill only when its bar closes. The changes of one
+    position always keep their order.
     """
 
     def __init__(self, book: Book) -> None:
@@ -99,7 +100,10 @@ class Bookings(Spool[Booked]):
         self._cash, self._reached = {self._home: book.cash}, defaultdict[str, int](int)
 
     def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> Booked:
-        """Add the next booking of the log, and return it."""
+        """Add the log's next fill, payment, adjustment or corporate action, and return its record.
+
+        `position` is the position after it, and `reason` has the decisions that led to its order.
+        """
         name, at, after = position.instrument, event.occurred_at, position.balances or {self._home: position.cash}
         cash = after.copy()
         for currency, before in self._cash.items():
@@ -182,7 +186,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
     """The models whose votes for that entry's side were counted."""
 
     def explain_entry(self, reason: Reason) -> None:
-        """Note what led to the first entry."""
+        """Record why the round trip was opened, and which models voted for it."""
         self.why_entered = reason.why()
         if proposal := reason.proposal:
             self.proposed = proposal.id, proposal.instrument, proposal.observed_at
@@ -194,7 +198,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
                 self.backers = (NOT_LOGGED,)
 
     def explain_exit(self, reason: Reason) -> None:
-        """Note what led to the next exit."""
+        """Record why the position was reduced or closed. Reasons after the first full exit are ignored."""
         if self.why_closed is not None:
             return
         if reason.order is None or reason.order.exit_kind not in PARTIAL_EXITS:
@@ -204,7 +208,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def why_exited(self) -> str:
-        """The reason for the first full exit, after the kinds of the partial exits before it."""
+        """The reasons for the exits, as text: those of any partial exits, and then that of the first full exit."""
         last = () if self.why_closed is None or self.why_closed in self.why_reduced else (self.why_closed,)
         return DELISTED if self.is_delisted else ", then ".join(self.why_reduced + last)
 
@@ -324,7 +328,10 @@ class Trading:
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
 
     def forget(self, orders: Iterable[OrderRequested], count: int) -> None:
-        """Free memory, keeping what these orders need and the last `count` round trips, for late funding."""
+        """Free memory: move older closed round trips to disk, and drop data on orders that no longer matter.
+
+        `orders` are those that still do. The last `count` round trips stay in memory, because funding may arrive late.
+        """
         needed = {id for order in orders for id in (order.id, order.protects)}
         self._intended = {id: price for id, price in self._intended.items() if id in needed}
         needed.update(*(trip.entries.orders for trip in self._open.values()))
@@ -341,14 +348,14 @@ class Trading:
         return merge(self._earlier, sorted((*self.closed, *self._open.values()), key=_BY_OPENING), key=_BY_OPENING)
 
     def explained(self) -> list[RoundTrip]:
-        """Return the first, the last and the largest round trips."""
+        """Return the round trips that the report explains: the first, the last and the largest, or all if few."""
         trips = [*self._notable, *self.closed, *self.open()]
         if len(self._nets) + len(self.closed) + len(self._open) <= 3 * TRADES_EXPLAINED:
             return trips
         return [*trips[:TRADES_EXPLAINED], *trips[-TRADES_EXPLAINED:], *_largest(trips)]
 
     def valued(self, bookings: Bookings, prices: Prices) -> Iterator[Fill]:
-        """Yield the fills and payouts of shares, each with the equity after it."""
+        """Yield each fill, and each cash payout for shares at a split or a delisting, with the equity after it."""
         cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, Booked]()
         values, worth, valued_at, home = dict[str, Decimal](), ZERO, 0, self._rates.home
         for booked in bookings:
@@ -370,7 +377,10 @@ class Trading:
                 yield Fill(booked, (money + worth).quantize(EQUITY_STEP))
 
     def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
-        """Add a booking."""
+        """Add a fill, payment, adjustment or corporate action to the round trips and the totals.
+
+        `position` is the position after it, and `reason` has the decisions that led to its order.
+        """
         if position.rate and not self._rates.exchanges:
             currency = (isinstance(event, FundingPaid) and event.currency) or self._currency[position.instrument]
             self._earned[currency] += (position.realised_pnl - position.fee) / position.rate
@@ -484,15 +494,15 @@ class Trading:
         return [e for e in self.actions.get(fill.key, ()) if e.action == "split" and since < e.seq < fill.seq]
 
     def point_value(self, position: PositionChanged) -> Decimal:
-        """Return what one unit of quantity per unit of price was worth in the book's currency at a booking."""
+        """Return the value of a price move of 1 per unit held, in the book's currency: multiplier times FX rate."""
         return self.multiplier[position.instrument] * (position.rate or ONE)
 
     def rate(self, instrument: str, prices: Prices, at: int) -> Decimal:
-        """Return the rate of an instrument's currency at its last sample up to a time."""
+        """Return the exchange rate from an instrument's currency to the book's, as last sampled by the time `at`."""
         return self._rates.of(self._currency.get(instrument, ""), self._pairs_at(prices, at))
 
     def cash_results(self, prices: Prices) -> dict[str, Decimal]:
-        """Return the results that belong to no round trip, by their source."""
+        """Return the profit that belongs to no round trip, as "interest" and "exchange rates", unless it is 0."""
         results = {
             "interest": self._interest,
             "exchange rates": self._rates.worth(self._earned, self._pairs_at(prices, NEVER)),

@@ -62,7 +62,7 @@ class TradingDays(NamedTuple):
         return self.dates[self.first :]
 
     def ends(self, times: Ints) -> Ints:
-        """Return the index of the mark that ends each day. The last day takes all that follows it."""
+        """Return the index in the equity curve's `times` at which each day ends. The last day runs to the end."""
         ends = np.minimum(times.searchsorted(self.closes), len(times) - 1)
         ends[-1:] = len(times) - 1
         return ends
@@ -72,7 +72,7 @@ class TradingDays(NamedTuple):
         return int(self.dates[self.ends(times).searchsorted(mark)])
 
     def bounds(self, times: Ints) -> Ints:
-        """Return the indices of the marks between which returns are measured."""
+        """Return the indexes in the equity curve's `times` between which daily returns are measured, from 0 on."""
         return np.append(0, self.ends(times)[self.first :])
 
     def returns(self, times: Ints, values: Floats) -> Floats:
@@ -89,7 +89,10 @@ class TradingDays(NamedTuple):
 
 
 def changes(values: Floats) -> Floats:
-    """Return the change from each value to the next, as a fraction. Nothing is left once a value is zero or less."""
+    """Return the change from each value to the next, as a fraction.
+
+    A fall to zero or below is -1, and all later changes are 0.
+    """
     values = np.where(np.minimum.accumulate(values) > 0, values, 0.0)
     before, after = values[:-1], values[1:]
     growth: Floats = np.divide(after, before, out=np.ones(len(after)), where=before != 0)

@@ -108,13 +108,13 @@ class Holdings:
         self._size = self._size_after_exit = Decimal(0)
 
     def approve(self, trade: TradeApproved) -> None:
-        """Note an entry or an exit."""
+        """Record when a trade was approved and, for an exit without a limit price, that the exit is under way."""
         self.approved_at.append(trade.observed_at)
         if trade.reduce_only and self._size and not trade.limit_price:
             self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
 
     def book(self, change: PositionChanged, traded_at: int) -> None:
-        """End the open position, and begin the one that a change leaves."""
+        """Record a change of the position's size. `traded_at` is when the trade occurred, in ns."""
         if self._size:
             self.until.append(change.observed_at)
         if bool(change.quantity) != bool(self._size):
@@ -387,7 +387,7 @@ class TradingWatch:
         return f"{self.refused.total():,} entries were refused and none approved ({reasons}{more})"
 
     def derivatives(self, book: Book) -> Derivatives | msgspec.UnsetType:
-        """Return the totals of funding and forced closes, unless the book trades only spot."""
+        """Return the totals of funding, liquidations and settlements, or `UNSET` if the book trades only spot."""
         if not book.has_derivatives:
             return msgspec.UNSET
         forced = [forced_by(event.order) for event in self._forced]
@@ -399,7 +399,7 @@ class TradingWatch:
         )
 
     def corporate_actions(self) -> Actions | msgspec.UnsetType:
-        """Return the totals of the corporate actions on held positions, or None if there were none."""
+        """Return the totals of the corporate actions on held positions, or `UNSET` if there were none."""
         met = Counter(f"{each.action}s" for own in self.actions.values() for each in own if each.held)
         counts = {name: met[name] for name in ("dividends", "splits", "delistings")}
         return Actions(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET
@@ -413,7 +413,10 @@ class TradingWatch:
             )
 
     def unfunded(self, book: Book, end: int) -> dict[str, str]:
-        """Return a sentence for each perpetual that was held without a rate at a funding time before `end`, in ns."""
+        """Return a warning, by instrument, for each perpetual that was held at a funding time with no funding rate.
+
+        `end` is the end of the run, in ns.
+        """
         found = {}
         for name in (each.id for each in book.instruments if each.kind == "perpetual"):
             funded = {(at + FUNDING_NS // 2) // FUNDING_NS for at in self.holdings[name].funded_at}

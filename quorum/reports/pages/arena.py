@@ -88,7 +88,7 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Likeness(msgspec.Struct, frozen=True):
-    """How alike two voters are, over all samples."""
+    """How often two voters in an arena took the same side, compared with how often chance would have them agree."""
 
     voters: tuple[str, str]
     questions: int
@@ -139,7 +139,7 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     second_round: SecondRound | None
 
     def write(self, folder: Path, curves: list[dict[str, Any]]) -> None:
-        """Write the page with these traces of returns, and then the result."""
+        """Write the leaderboard into a folder, as an HTML page and as JSON. `curves` are plotly traces of returns."""
         layout = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "hovermode": "x"}
         context = {
             "board": self,

@@ -129,7 +129,10 @@ class Chart(msgspec.Struct, kw_only=True):
 
 
 def interval_for(span_ns: int, most: int, bar_s: int) -> int:
-    """Return the shortest usual length, in whole bars, that divides a span into at most `most` candles."""
+    """Return the shortest common candle length, in seconds, that divides a span into at most `most` candles.
+
+    It is a multiple of the bar length `bar_s`.
+    """
     needed_s = -(-span_ns // (most * NS_PER_S))
     lengths = (each for each in (bar_s, *INTERVALS_S) if each % bar_s == 0 and each >= needed_s)
     return next(lengths, -(-needed_s // bar_s) * bar_s)
@@ -177,9 +180,11 @@ def equity_of(
     held: Curve | None,
     capital: Floats | float = 1.0,
 ) -> Equity:
-    """Return the equity at these candles, and at the marks in `span` that lie before or after all of them.
+    """Return a chart's equity, drawdown and buy-and-hold value at the end of each candle that starts at `time_s`.
 
-    `capital` is the factor by which deposits and withdrawals have scaled each mark. They are no drawdown.
+    `marks` is the equity curve, and `held` that of buy and hold. Candles are added where the curve, within `span`,
+    reaches beyond the given ones. `capital` is the factor by which deposits and withdrawals have scaled each mark, so
+    that they do not count as drawdown.
     """
     times, equity = marks
     grid = candle_of(times[(span[0] <= times) & (times <= span[1])], interval_s)
@@ -215,7 +220,7 @@ class Holdings:
         self._all: tuple[list[str], Floats] | None = None
 
     def prepare(self) -> None:
-        """Compute the weights of all marks for the charts to come, unless they are too many to keep."""
+        """Cache the weights at every point of the equity curve, to speed up later charts, unless they are too many."""
         if self._size <= MAX_KEPT_WEIGHTS:
             self._all = self._at(np.arange(len(self._times)))
 
@@ -227,7 +232,7 @@ class Holdings:
         return sorted(values), table / np.where(equity == 0.0, np.inf, equity)
 
     def along(self, chart: Chart) -> Weights:
-        """Return the weights along a chart's equity. Those of the smaller instruments are added up."""
+        """Return the portfolio's weights at the times of a chart's equity curve. Small ones are summed as "Others"."""
         time_s = chart.equity.time_s if chart.equity else []
         time_s = time_s[:: -(1 + len(time_s) // MAX_WEIGHTS)][::-1]
         names, table = self._at(_rows_by(self._times, (np.array(time_s, np.int64) + chart.interval_s) * NS_PER_S))
@@ -264,9 +269,10 @@ def _rows_by(times: Ints, at: Ints) -> Ints:
 def sampled_charts(
     run: RunDir, names: Sequence[str], prices: Prices, marks: Curve, held: Curve, most: int
 ) -> list[Chart]:
-    """Return a chart of each instrument from a run's samples, with up to `most` points and without fills.
+    """Build a chart of up to `most` points for each instrument in `names`, from a run's sampled prices, without fills.
 
-    All have the same equity, so only the first carries it.
+    `marks` is the equity curve, and `held` that of buy and hold. They are the same for all charts, so only the first
+    carries them.
     """
     span, times = (
         (marks[0].item(0), marks[0].item(-1)),

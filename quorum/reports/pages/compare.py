@@ -26,7 +26,7 @@ VALUE_CHARS = 100
 
 
 class Finished(NamedTuple):
-    """The book and the summary of a run, as its folder states them. Only an audit proves them."""
+    """A finished run's folder, book and summary. They are read as stored; only an audit verifies them."""
 
     folder: Path
     book: Book

@@ -28,7 +28,7 @@ CHANCE = (
 
 
 class WinRate(msgspec.Struct, frozen=True):
-    """Results of the trades under one condition. `low` and `high` bound the rate's 95 % interval."""
+    """Win rate and mean return of the trades under one condition. `low` and `high` are the rate's 95 % interval."""
 
     condition: str
     trades: int
@@ -48,7 +48,7 @@ HEADINGS = "Condition", "Trades", "Won", "95 % interval", "Mean return"
 
 
 def win_rates(book: Book, cases: Sequence[Case]) -> list[WinRate]:
-    """Return the results of all trades, and of those under each condition that occurred."""
+    """Return the win rate of all closed trades, and that under each entry condition, such as a side or a weekday."""
     returns: dict[str, list[float]] = {condition: [] for condition in ("all", *known_conditions(book.asked))}
     for case in cases:
         for condition in ("all", *case.conditions):

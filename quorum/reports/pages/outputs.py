@@ -35,11 +35,12 @@ def finish(
     tally: Tally | None = None,
     prices: Prices | None = None,
 ) -> Summary:
-    """Write the outputs of a run and return its summary.
+    """Write a run's summary, trade tables, equity curve and report from its log, and return the summary.
 
-    `facts` come from the host: `interrupted`, `log_sha256`, `timing` (a dict of everything that depends on wall time),
-    and anything else that belongs under `run` in `summary.json`. Raises ArchiveError if the folder is not a run's.
-    A host that still has the `written` log, its `tally` or the `prices` saves reading them.
+    `facts` is what only the process that ran it knows: `interrupted`, `log_sha256`, `timing` (a dict of everything that
+    depends on wall time), and anything else that belongs under `run` in `summary.json`. Pass the `written` log, its
+    `tally` or the `prices`, if you still have them, to save reading them. Raises ArchiveError if the folder is not a
+    run's.
     """
     with localcontext(CONTEXT):
         results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices, tally)

@@ -79,7 +79,7 @@ class Ended(msgspec.Struct, kw_only=True):
 
 
 class Unlogged(Ended, kw_only=True):
-    """Contents of `summary.json` for a run that kept no log: what the host knew at its end."""
+    """Contents of `summary.json` for a run that kept no log: little more than its final equity and counts of orders."""
 
     orders: int
     fills: int
@@ -131,7 +131,10 @@ class Results(NamedTuple):
     exposure: Exposure
 
     def fills(self) -> Iterator[Fill]:
-        """Return the fills and payouts of shares by time. Read them in the decimal context of the accounts."""
+        """Yield the fills, and cash payouts for shares, by time, each with the equity after it.
+
+        Iterate within `localcontext(CONTEXT)`, so that amounts are rounded as in the book's accounts.
+        """
         return self.trading.valued(self.bookings, self.prices)
 
 

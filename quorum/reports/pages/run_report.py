@@ -93,7 +93,10 @@ def write_report(results: Results, rebalances: Rebalances, attribution: Attribut
 
 
 def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
-    """Write a page from `name`.html and `name`.js, or another page's script, which draws `chart` with plotly."""
+    """Write an offline HTML page from the template `name`.html, filled with `context`.
+
+    Its script, `name`.js or else `script_of`.js, draws `chart` with plotly.
+    """
     script = (TEMPLATES / f"{script_of or name}.js").read_text("utf-8").encode()
     _write(name, path, chart, context, PLOTLY.read_bytes(), script)
 

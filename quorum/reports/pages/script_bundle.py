@@ -12,9 +12,10 @@ _EXPORT = re.compile(r"\nexport ((?:async )?(?:function|const|class) (\w+))")
 
 
 def bundle(entry: str) -> str:
-    """Return a module after those that it imports, which are each in a function that returns its exports.
+    """Join the web UI's JavaScript module `entry` and all modules that it imports into one script.
 
-    It knows the forms of `import` and `export` that these modules use. Any other is a syntax error in the browser.
+    Only the forms of `import` and `export` that these modules use are supported. Any other is a syntax error in the
+    browser.
     """
     linked: dict[str, str] = {}
 

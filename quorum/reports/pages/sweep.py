@@ -39,7 +39,10 @@ def _of_outcome(name: str, outcome: Outcome) -> object:
 
 
 def outcome_columns(outcomes: Sequence[Outcome], **more: pa.DataType) -> Columns[Outcome]:
-    """Return the settings, figures and measures of outcomes, and `more` of their fields. A failure has no figures."""
+    """Define the columns of a sweep's table: the varied settings, counts, metrics, and why a run stopped or failed.
+
+    `more` adds further fields of `Outcome`, each with its type. A failed run has no figures.
+    """
     figures = dict.fromkeys(("orders", "fills", "breakers"), COUNT) | dict.fromkeys(("fees", "end_equity"), AMOUNT)
     figures |= {metric.name: AMOUNT for metric in CURVE_METRICS} | more
     return {
@@ -60,7 +63,10 @@ def _setting_column(place: str, outcomes: Sequence[Outcome]) -> tuple[pa.DataTyp
 
 
 def figure(outcomes: Sequence[Outcome]) -> dict[str, Any]:
-    """Return plotly's traces and layout. Colors are names that the page resolves."""
+    """Return the plotly traces and layout of a sweep's returns: lines for one varied setting, heat maps for more.
+
+    With too many heat maps, each setting gets one panel instead. Colors are names that the page resolves.
+    """
     values = {place: list(dict.fromkeys(o.setting[place] for o in outcomes)) for place in _places(outcomes)}
     if len(values) <= 1:
         return _lines(outcomes)

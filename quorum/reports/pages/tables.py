@@ -88,7 +88,7 @@ def _rounded(quotient: Decimal | None) -> Decimal | None:
 
 
 def inert(text: str) -> str:
-    """Return a text on one line, quoted if a spreadsheet would run it as a formula."""
+    """Make a text safe for a CSV cell: one line, with a leading `'` if a spreadsheet would run it as a formula."""
     line = one_line(text)
     return f"'{line}" if line.startswith(("=", "+", "-", "@")) else line
 

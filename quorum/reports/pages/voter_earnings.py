@@ -138,7 +138,7 @@ class Coalition(msgspec.Struct, frozen=True):
 
 
 class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
-    """Contents of `earnings.json`. The shares and bills of `rows` add up to those of `total`."""
+    """Each voter's share of a run's profit and its cost, as saved in `earnings.json`. `rows` add up to `total`."""
 
     log_sha256: str
     currency: str
@@ -197,7 +197,10 @@ def keep_earnings(earnings: VoterEarnings, run_dir: Path) -> None:
 
 
 def with_kept_earnings(page: bytes, path: Path, log_sha256: str) -> bytes:
-    """Return a report with the earnings in `path`. Raises DivergedError if they are not of this log."""
+    """Return a report's HTML with a section on the voter earnings that are saved in the file `path`.
+
+    Raises DivergedError if that file is invalid, or belongs to a log other than `log_sha256`.
+    """
     try:
         earnings = msgspec.json.decode(path.read_bytes(), type=VoterEarnings)
         if earnings.log_sha256 != log_sha256:

@@ -21,7 +21,7 @@ WEIGHT_COLUMNS = attributes(time=TIME, instrument=TEXT, before=AMOUNT, wanted=AM
 
 
 class Weight(msgspec.Struct, frozen=True, gc=False):
-    """An instrument's shares of equity around one rebalance."""
+    """An instrument's fraction of equity at one rebalance: before, as wanted, as allowed by risk, and as held."""
 
     time: int
     instrument: str
@@ -57,14 +57,14 @@ def _held_at_end(results: Results) -> dict[str, float]:
 
 
 class Rebalances:
-    """A run's weights, and the shares of equity that were `traded` for them, by instrument."""
+    """A portfolio's weights at each rebalance of a run, and each instrument's turnover as a fraction of equity."""
 
     def __init__(self, results: Results) -> None:
         self.weights = _read_weights(results) if results.book.has_portfolio else []
         self.traded, self._multiplier = defaultdict[str, float](float), results.trading.multiplier
 
     def count(self, fill: Fill) -> Fill:
-        """Add a fill to `traded`, and return it."""
+        """Add a fill's notional, as a fraction of equity, to its instrument's turnover, and return the fill."""
         if self.weights and (booked := fill.booked).order and fill.equity > 0:
             notional = booked.bought * booked.price * self._multiplier[booked.instrument] * (booked.rate or 1)
             self.traded[booked.instrument] += abs(float(notional / fill.equity))
@@ -72,7 +72,11 @@ class Rebalances:
 
 
 def weights_section(results: Results, counted: Rebalances, attribution: Attribution) -> dict[str, Any] | None:
-    """Return the means over all rebalances, in percent of equity; None if there was none."""
+    """Return the data of the report's section on a portfolio; None if it never rebalanced.
+
+    It has the mean wanted and held weights and the turnover per rebalance, in percent of equity, in total and for the
+    instruments that affected the profit most.
+    """
     if not (rebalances := counted.weights):
         return None
     own, traded, per_rebalance = defaultdict(list), counted.traded, 100 / len(rebalances)

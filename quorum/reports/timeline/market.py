@@ -48,7 +48,7 @@ class Prices:
 
     @property
     def prices(self) -> Floats:
-        """The book's price after each event."""
+        """The instrument's price, as the book saw it, after each event."""
         return self._floats[PRICE, : self._count]
 
     def extend(self, frame: Frame, rows: Ints, seqs: Ints, bar_ns: int) -> None:
@@ -96,7 +96,10 @@ class Prices:
         return int(self._ints.item(OCCURRED_AT, row))
 
     def is_awaited(self, rows: Ints, moments: Ints) -> NDArray[np.bool_]:
-        """Return whether some rows are bars of a live feed whose successors end by these times."""
+        """Return, for each row, whether it is a live bar whose successor may be missing at its time in `moments`.
+
+        That holds if the bar ended before that time, but by less than two bar lengths.
+        """
         ended_at, length = self._ints[OCCURRED_AT, rows], self._floats[INTERVAL_NS, rows]
         is_live_bar = (self._ints[KIND, rows] == BAR) & (self._ints[OBSERVED_AT, rows] > ended_at)
         return np.asarray(is_live_bar & (ended_at < moments) & (moments - ended_at < 2 * length))
@@ -110,7 +113,7 @@ class Prices:
         return frame.event(0, book, seq.item())
 
     def after(self, seq: int) -> tuple[Ints, Floats]:
-        """Return the columns of the events after a journal position."""
+        """Return the integer and the float columns of the market events after the journal entry `seq`."""
         rows = slice(self.row_at(seq) + 1, self._count)
         return self._ints[:, rows], self._floats[:PRICE, rows]
 
@@ -217,9 +220,10 @@ class Market(dict[str, Prices]):
         return self._times[bisect_right(self._seqs, seq, 1) - 1]
 
     def lasting(self, after: int, until: int, began_at: int, ends_at: int) -> Lasting | None:
-        """Return the last prices of each timestamp between two journal entries; None if there are none.
+        """Return the points between the journal entries `after` and `until` at which equity can be measured, or None.
 
-        Those at `after` count from `began_at`, and those at `until` up to `ends_at`.
+        A point is the last market event of its timestamp. The prices at `after` are in force from the time `began_at`,
+        and those at `until` up to `ends_at`.
         """
         span = slice(bisect_right(self._seqs, after, 1) - 1, bisect_right(self._seqs, until, 1))
         times = self._times[span]
@@ -234,10 +238,10 @@ class Market(dict[str, Prices]):
     def highest_value(
         self, exposures: Sequence[Exposure], last: Mapping[str, float], lasting: Lasting, grace_ns: int
     ) -> float:
-        """Return the highest value of positions, as `agents.breakers.losses` counts it; -inf if it counts none.
+        """Return the highest total value of the holdings at the points in `lasting`; -inf if none can be valued.
 
-        `last` has the first prices, if a corporate action may have restated them. A moment does not count while a
-        position's bar is missing, for up to `grace_ns`.
+        As in the drawdown breaker, a point is skipped while a held instrument's bar is missing, for up to `grace_ns`.
+        `last` replaces the starting prices of instruments that a corporate action may have restated.
         """
         held = {each.instrument for each in exposures if each.instrument}
         prices: dict[str, Any] = {"": 1.0}

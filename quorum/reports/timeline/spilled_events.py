@@ -103,7 +103,7 @@ class Shelf:
         return found[::-1] if is_last else found
 
     def answers_to(self, order: str) -> list[OrderAnswer]:
-        """Return the venue's answers to an order."""
+        """Return the venue's reports on the order with this id, such as its fills."""
         return [each for each in self._where("answers = ? ORDER BY seq", _checksum(order)) if each.order == order]
 
     def page(self, offset: int, count: int) -> list[Event]:

@@ -89,7 +89,7 @@ def _thinned(curve: Curve) -> Curve:
 
 
 class Timeline:
-    """One book's log. Not safe for use by several threads at once."""
+    """One book's log, indexed for looking up its events and its state at any journal entry. Not thread-safe."""
 
     def __init__(self, book: Book, shelf: Shelf | None = None) -> None:
         """Start empty, with the book's first settings. `forget_before` moves old decisions to the shelf."""
@@ -210,9 +210,9 @@ class Timeline:
         return self._shelf.between(first, min(last, self._shelved_before), kind, count)
 
     def at(self, seq: int, id: str) -> Event | None:
-        """Return the event with this id within one journal entry.
+        """Return the event with this id among the journal entry `seq` and the events that it caused, or None.
 
-        A market event has no stored id, and gets this one.
+        Market events are stored without ids, so if the entry is one, it is returned with `id` as its id.
         """
         if found := next((event for event in reversed(self.between(seq, seq, Event)) if event.id == id), None):
             return found
@@ -287,9 +287,10 @@ class Timeline:
         return self._clock_times[ticks - 1] if ticks else 0
 
     def moment_of(self, seq: int) -> tuple[int, int]:
-        """Return the first journal entry that is decided together with this one, and the clock tick that decides.
+        """Return the first and the last of the journal entries that the book decided on together with `seq`.
 
-        The tick is `NEVER` if it has yet to come. Where the ticks are not known, an entry stands alone.
+        The last is the clock tick that triggered the decision, or `NEVER` if it has yet to come. If the log has no
+        ticks for that time, both are `seq`.
         """
         ticks, before = self._clock_seqs, bisect_left(self._clock_seqs, seq)
         if seq < self.first_seq or not self.has_votes:

@@ -95,7 +95,10 @@ class Valuation:
         return self._projection.cash or ZERO
 
     def track_peak(self, seq: int, ends_at: int = 0) -> None:
-        """Update the highest equity with the moments that have ended by a journal entry, or at `ends_at`."""
+        """Update the peak equity, from which drawdown is measured, with the prices up to the journal entry `seq`.
+
+        The prices of the newest timestamp may be incomplete, so they count only if `ends_at` is a later time.
+        """
         lasting, self._peak_seq = self._market.lasting(self._peak_seq, seq, self._booked_at, ends_at), seq
         if lasting is None:
             return
@@ -137,7 +140,7 @@ class Valuation:
         return multiply(self._projection.positions[instrument].quantity, self._multipliers.get(instrument, ONE))
 
     def projection(self) -> Projection:
-        """Return a copy of what does not depend on prices."""
+        """Return a copy of the state that does not depend on prices, such as positions, orders and halts."""
         return self._projection.copy()
 
     def equity(self, seq: int) -> Decimal:
@@ -153,9 +156,9 @@ class Valuation:
         return equity
 
     def state(self, seq: int, now: int, clock: int) -> BookState:
-        """Advance to a journal entry with no further events before it, and return the state there.
+        """Return the book's state after the journal entry `seq`. All events up to it must have been applied.
 
-        `now` is the time of that entry, `clock` that of the last clock tick.
+        `now` is the time of that entry, and `clock` that of the last clock tick.
         """
         self._expire_signals(now)
         if now > self._midnight:

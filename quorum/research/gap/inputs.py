@@ -89,7 +89,7 @@ class Inputs:
         self._changed_at_seq = [*session.books, NEVER][1]
 
     def market(self, step: Step) -> Market:
-        """Return the market data of a step."""
+        """Return one replay's market data: historical in early steps, then live without delays, then fully live."""
         if step >= Step.INPUT_DELAYS:
             return self._session.market
         return self._on_time if step >= Step.DATA else self._reference

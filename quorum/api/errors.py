@@ -33,7 +33,7 @@ def without_paths(sentence: str, sources: Sources) -> str:
 
 
 def handle_errors(app: FastAPI) -> None:
-    """Answer the errors that a user can fix with one sentence."""
+    """Register handlers that turn a QuorumError or an invalid request into a JSON response with one sentence."""
     app.exception_handler(QuorumError)(_refused)
     app.exception_handler(RequestValidationError)(_invalid)
 

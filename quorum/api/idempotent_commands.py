@@ -43,7 +43,7 @@ class Receipt(msgspec.Struct, frozen=True):
 
 
 class Commander:
-    """Sends commands in threads of its own, so that replays and slow readers never delay one."""
+    """Sends callers' commands to live books, in its own threads, so that replays and slow readers never delay one."""
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
@@ -62,10 +62,10 @@ class Commander:
         *,
         objection: str = "",
     ) -> Receipt:
-        """Send a command to the book with this id. The route has checked that the caller may.
+        """Send a command to a live book, wait up to `wait_s` seconds for its effect, and return what became of it.
 
-        The same caller, command and `key` give the same event id, which the journal accepts once. With an
-        `objection`, nothing is sent: a retry is still followed, and a new command is refused for that reason.
+        `kind` is the command's class, and `fields` are its values. `key` is an idempotency key: the same command from
+        the same caller with the same key is executed only once. Permissions are not checked here.
         """
         source, event_log = self._sources.find(book), self._sources.event_log
         if source.kind != "live" or event_log is None:

@@ -50,7 +50,7 @@ def returns(kind: object, body: type[msgspec.Struct] | None = None) -> dict[str,
 
 
 def held(name: str) -> params.Depends:
-    """Return a dependency that gives an attribute of the application's state."""
+    """Return a FastAPI dependency that provides `app.state.NAME` to a route."""
 
     async def get(request: HTTPConnection) -> object:
         return getattr(request.app.state, name)

@@ -137,7 +137,7 @@ class Sources:
         return [each for each in list(self._runs.values()) if each.study]
 
     def find(self, id: str) -> Source:
-        """Return a source. Raises NotFoundError."""
+        """Return the live book or the run with this id. Raises NotFoundError."""
         for source in self.all():
             if source.id == id:
                 return source

@@ -45,9 +45,9 @@ class Feed:
     async def messages(
         self, channel: Hashable, build: Callable[[], Awaitable[str]], pause: Callable[[str], Awaitable[object]]
     ) -> AsyncIterator[str]:
-        """Yield the current message, then each later one that the client is fast enough for.
+        """Yield a channel's current message, then each later one that the client is fast enough for.
 
-        `pause` returns when the message that it is given is out of date.
+        `build` makes a message, once for all clients. `pause` gets that message, and returns when it is out of date.
         """
         while True:
             if channel not in self._rounds:

@@ -96,7 +96,7 @@ class Indicators:
         self._table[0], self._seq, self._lock = -np.inf, 0, asyncio.Lock()
 
     async def draw(self, timeline: Timeline, chart: Chart) -> None:
-        """Catch up with the timeline, in a thread, and add lines and zones to a chart of it."""
+        """Compute the indicators for any new events, in a thread, and add their lines and zones to `chart`."""
         first, market = timeline.priced[0], timeline.market
         async with self._lock:
             if self._drawn and self.instrument in self._names:

@@ -33,9 +33,10 @@ _FREQUENT: dict[str, tuple[type[Event], ...]] = {"votes": (ConsensusReached,), "
 
 
 def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: int, *, margins: bool = False) -> Chart:
-    """Return the chart from `start` to `end`, in ns, with the shortest candles of which at most `most` fit.
+    """Build an instrument's chart from `start` to `end`, in ns, with candles, events, orders and equity.
 
-    With `margins`, it has about as many again on each side, for a reader who drags it.
+    The candles are as short as possible without exceeding `most` in number. With `margins`, about as much data again is
+    added on each side, so that the user can drag the chart.
     """
     prices, bar_s = timeline.market.get(instrument) or Prices(instrument), timeline.book.features.bar_s
     is_close = end - start < FEW_BARS * bar_s * NS_PER_S

@@ -55,7 +55,11 @@ class Api:
 
 @asynccontextmanager
 async def connect(url: str, token: str, *, trading: bool) -> AsyncIterator[Api]:
-    """Yield a connection. Raises QuorumError if the token can do more than its MCP server may, or too little."""
+    """Yield a connection to the API of `quorum serve`, after checking that the token suits an AI assistant.
+
+    Raises QuorumError if the token would travel unencrypted, or has the scope `operate`. It must have the scope
+    `propose` with `trading`, and must not have it otherwise.
+    """
     origin = origin_of(url)
     if not origin.is_private:
         raise QuorumError(f"{url} would get the token unencrypted; use https, or a tunnel to localhost")

@@ -36,7 +36,10 @@ class Login(NamedTuple):
 
 @asynccontextmanager
 async def open_server(kind: Kind, logins: Mapping[str, Login], *, trading: bool) -> AsyncIterator[Server]:
-    """Yield a server once its tokens are checked. Only the orchestrator uses other logins than `MAIN`."""
+    """Yield the venue, analyst or orchestrator MCP server, once its API tokens have been checked.
+
+    `logins` has the address and token of each deployment. Only the orchestrator uses others than `MAIN`.
+    """
     async with AsyncExitStack() as stack:
         apis = {name: await stack.enter_async_context(connect(*each, trading=trading)) for name, each in logins.items()}
         match kind:
@@ -49,7 +52,7 @@ async def open_server(kind: Kind, logins: Mapping[str, Login], *, trading: bool)
 
 
 async def serve(kind: Kind, logins: Mapping[str, Login], port: int | None, *, trading: bool) -> None:
-    """Serve on a port of this machine until interrupted, or without a port until standard input ends."""
+    """Run an MCP server over HTTP on a local port until interrupted or, without a port, over stdio until it ends."""
     async with open_server(kind, logins, trading=trading) as server:
         if port is None:
             await server.run_stdio_async()

@@ -32,7 +32,7 @@ MONEY = ("equity", "cash", "pnl", "pnl_today")
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """What one unit would cost or bring in at one book, after its taker fee and slippage."""
+    """The price per unit at which one book could trade a symbol, after its taker fee and slippage."""
 
     server: str
     book: str

@@ -24,7 +24,10 @@ BookId = Annotated[str, Field(pattern=r"^(live|run):[A-Za-z0-9_.=-]+$", descript
 
 
 class Server(MCPServer[None]):
-    """Answers a call without arguments with the options, and refuses arguments that a tool does not have."""
+    """An MCP server that refuses unknown arguments.
+
+    If a tool needs arguments and is called without any, it returns their possible values, such as books and symbols.
+    """
 
     def __init__(
         self, name: str, instructions: str, options: Tool, reading: Sequence[Tool], trading: Sequence[Tool] = ()

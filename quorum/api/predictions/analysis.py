@@ -73,7 +73,10 @@ def matching(symbol: str, instruments: Iterable[str]) -> list[str]:
 
 
 async def find_subject(sources: Sources, symbol: str, book: str | None) -> Subject:
-    """Look a symbol up in the named book, else in the live books; on a server without --live, in its only run."""
+    """Find the book and the instrument that a symbol refers to. Raises QuorumError if none or several match.
+
+    The search covers `book` if it is given, or else the live books or, on a server without --live, its only run.
+    """
     if book:
         books = [sources.find(book)]
     elif sources.event_log is not None:
@@ -166,7 +169,11 @@ def cautions(source: Source, timeline: Timeline, problem: str) -> list[str]:
 
 
 async def analyze(subject: Subject, problem: str, at: int | None = None, texts: Sequence[str] = ()) -> Analysis:
-    """Return the analysis at a time, by default now. It shows nothing that the book learned later."""
+    """Return the models' last recorded vote and active signal on an instrument, as of `at` (ns) or else now.
+
+    Nothing that the book learned later is shown. The built-in voters also give fresh answers on any `texts`. `problem`
+    says what is wrong with the live log, if anything, and becomes a warning.
+    """
     source, timeline, instrument = subject
     state, now = moment(source, timeline, at)
     book = timeline.book if at is None else timeline.book_at(state.seq)
@@ -202,7 +209,11 @@ async def analyze(subject: Subject, problem: str, at: int | None = None, texts: 
 async def ask_now(
     sources: Sources, commander: Commander, caller: Credential, subject: Subject, key: str
 ) -> list[ModelAnswer]:
-    """Have a live book ask its models, and return their answers. A retry with the same `key` pays nothing."""
+    """Have a live book ask its models about an instrument now, and return their answers.
+
+    A retry with the same idempotency `key` pays nothing. A model that does not answer in time is listed with the
+    failure "timeout". Raises QuorumError if the book has no voters or refuses.
+    """
     source, timeline, instrument = subject
     if not timeline.book.analysts.models:
         raise QuorumError(f"{source.id} has no voters; leave out `ask`")

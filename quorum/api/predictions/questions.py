@@ -78,7 +78,7 @@ class RecordedVote(msgspec.Struct, kw_only=True):
 
 
 class Questions:
-    """An index of closed questions. Every lookup takes a journal position, and shows nothing that came after it."""
+    """An index of a book's finished votes. Each lookup takes a journal position, and shows nothing that came later."""
 
     def __init__(self, events: Sequence[Event]) -> None:
         """Index requests, verdicts, votes and outcomes."""
@@ -104,7 +104,7 @@ class Questions:
         return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=seq_of))))
 
     def vote(self, closing: QuestionEnd, seq: int) -> RecordedVote:
-        """Describe a closed question."""
+        """Return the vote that the event `closing` ended, with the answers and outcome known by journal entry `seq`."""
         reached = closing if isinstance(closing, ConsensusReached) else None
         request = self._requests.get(closing.question)
         prices = (part for part in request.prompt if isinstance(part, PricePart)) if request else ()

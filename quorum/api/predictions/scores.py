@@ -85,7 +85,7 @@ def between(table: Table, start: int, end: int) -> Table:
 
 
 def where(table: Table, name: str, code: int) -> Table:
-    """Return the rows that have this code in a column."""
+    """Return the rows whose column `name` equals `code`."""
     rows = table[name] == code
     return table if rows.all() else {key: column[rows] for key, column in table.items()}
 

@@ -53,7 +53,7 @@ class Orders(msgspec.Struct, frozen=True):
 
 
 class Sender:
-    """Stores the events of one request after the other, in a thread of its own."""
+    """Publishes posted events to the live log, one request at a time, in a thread of its own."""
 
     def __init__(self) -> None:
         self._thread, self._publisher = ThreadPoolExecutor(1, "events"), list["Publisher"]()

@@ -93,13 +93,13 @@ class WhatIfs:
             self._running.remove(run)
 
     async def frictions(self, run: Path) -> Frictions:
-        """Return what each friction took from a run. Its replays count as one what-if."""
+        """Measure how fees, slippage and other frictions changed a run's return. The backtests count as one what-if."""
         with self._replaying(run):
             finished = await asyncio.to_thread(Finished.read, run)
             return await in_child(partial(frictions_of, finished))
 
     async def run(self, original: Path, change: Change) -> WhatIf:
-        """Replay a run with a change, and serve the result."""
+        """Repeat a run with a change, add the new run to those that the server shows, and return the comparison."""
         with self._replaying(original):
             out = self._root / f"what-if-{next(self._numbers)}"
             try:

@@ -64,12 +64,15 @@ def _name(host: str) -> str:
 
 
 def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> Access:
-    """Return who may use a server at these addresses. Raises QuorumError if browsers would not know where it is."""
+    """Build the access policy of a server that listens on `host`, and that browsers reach at `urls`.
+
+    Raises QuorumError if `host` is not a loopback address and `urls` is empty.
+    """
     if in_url(host) not in LOOPBACK and not urls:
         raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
     return Access(Credentials(), tuple(map(origin_of, urls)), READ_ONLY if read_only else SCOPES)
 
 
 def in_url(host: str) -> str:
-    """Return a host as a URL writes it."""
+    """Return a host in the form that a URL needs: an IPv6 address gets square brackets."""
     return f"[{host}]" if ":" in host else host

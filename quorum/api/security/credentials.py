@@ -33,7 +33,7 @@ OTHERS_MAY_WRITE = 0o022
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):
-    """What the holder of a secret may do."""
+    """The name, scopes and expiry that go with a bearer token, a login link or a browser session."""
 
     kind: Kind
     name: str
@@ -54,7 +54,7 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def operator(self) -> str:
-        """Return the `operator` of the holder's commands."""
+        """The operator name under which the holder's commands are logged: `signs_as`, or else `holder`."""
         return self.signs_as or self.holder
 
 
@@ -85,7 +85,11 @@ class Credentials:
         proof: str = "",
         ends_s: float | None = None,
     ) -> str:
-        """Store a credential and return its secret. Every credential may read. Deletes those that have expired."""
+        """Create a token, link or session that is valid for `valid_s` seconds, and return its secret.
+
+        The scope `read` is always added. See `Credential` for `signs_as`, `proof` and `ends_s`. Expired credentials are
+        deleted on the way.
+        """
         now = self._clock()
         self._delete(lambda each: each.expires_s <= now)
         secret = f"quorum_{secrets.token_urlsafe(32)}"

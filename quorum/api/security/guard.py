@@ -45,7 +45,7 @@ def cookie_name(request: HTTPConnection) -> str:
 
 
 class Bucket:
-    """A token bucket."""
+    """A token bucket that limits the rate of requests."""
 
     def __init__(self, rate: Rate) -> None:
         self._rate, self._left, self._at_s = rate, float(rate.burst), time.monotonic()
@@ -68,7 +68,10 @@ class _Usage:
 
 
 class Guard:
-    """Protects any ASGI application: `app.add_middleware(Guard, access=access)`."""
+    """ASGI middleware that checks the host, origin, credential, rate and body of every request and WebSocket.
+
+    Add it with `app.add_middleware(Guard, access=access)`.
+    """
 
     def __init__(
         self,

@@ -41,7 +41,10 @@ DETAILS: dict[OrderStatus, str] = {
 
 
 def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Account:
-    """Return the account after the newest journal entry. `now` is None for a run."""
+    """Return a book's cash, prices, positions and open orders after its newest journal entry.
+
+    `now` is the current time in ns for a live book, and None for a finished run.
+    """
     state, book = timeline.state_at(timeline.last_seq), timeline.book_at(timeline.last_seq)
     held = {each.instrument: each for each in state.instruments}
     tickers = [_ticker(timeline, book, state, terms, held[terms.id], now) for terms in book.instruments]
@@ -173,7 +176,7 @@ def _status(
 
 
 def venue_order(timeline: Timeline, order: OrderRequested, level: Decimal | None) -> VenueOrder:
-    """Return an order with the quantity that has filled."""
+    """Return the API's view of an order, with the quantity that has filled. `level` is the price to show for it."""
     fills = (each.quantity for each in timeline.answers_to(order.id) if isinstance(each, OrderFilled))
     return VenueOrder(
         instrument=order.instrument,

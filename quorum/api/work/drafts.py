@@ -125,7 +125,7 @@ class Planner:
         return options
 
     def implied(self) -> dict[str, Any]:
-        """Return the settings that follow from other models or another rule, unless the draft sets them."""
+        """Return the settings that must change to suit the draft's models or rule, such as `consensus.agree`."""
         models, implied = self._draft.models, dict[str, Any]()
         if models and not len(models) / 2 < self._base.consensus.agree <= len(models):
             implied["consensus.agree"] = len(models) // 2 + 1
@@ -160,7 +160,10 @@ class Planner:
         return values
 
     def plan(self, action: Action) -> Plan:
-        """Return the commands of an action, if the book that results may run."""
+        """Return the `quorum` commands that carry out an action, such as "replay" or "save", on the drafted book.
+
+        Raises QuorumError if the book is invalid, or its Python files are not trusted.
+        """
         name, changed = check_name(self.name), self._changes
         if self.run and action == "replay":
             return self._what_if(changed)
@@ -249,7 +252,11 @@ class Planner:
         return data
 
     def featured(self) -> list[str]:
-        """Return the few settings that matter most: size, exits, costs, timeframe, vote, and the limits met."""
+        """Return the paths of the settings that matter most, for the form to feature.
+
+        They cover size, exits, costs, bar length and the vote and, if the draft starts from a run, the limits that this
+        run hit.
+        """
         book, models = self._base, self._draft.models
         paths = ["risk.max_exposure_pct" if book.has_portfolio else "risk.order_pct", "risk.max_position_pct"]
         paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.target_atr"]
@@ -306,7 +313,11 @@ def check_name(name: str) -> str:
 
 
 def free_name(wanted: str, workspace: Workspace | None, *places: str) -> str:
-    """Return a valid name like `wanted` under which none of the `places` exists."""
+    """Return a valid book name like `wanted` that is not in use, with a number appended if necessary.
+
+    `places` are path templates, such as `{}.yaml`, none of which may exist with that name. Without a workspace, the
+    name ends in `-what-if` instead.
+    """
     stem = re.sub(r"[^a-z0-9]+", "-", wanted.lower())[: MAX_NAME - 6].strip("-") or "new"
     if workspace is None:
         return f"{stem}-what-if"[-MAX_NAME:].strip("-")

@@ -87,7 +87,10 @@ class Jobs:
         return self.listed[id]
 
     async def start(self, plan: Plan, prepare: Callable[[], Awaitable[None]] | None = None) -> Job:
-        """Claim a plan's paths, let `prepare` fill them, and start its commands. Raises QuorumError."""
+        """Reserve a plan's output paths, start its commands in the background, and return the job.
+
+        `prepare` is awaited in between, for example to save an upload. Raises QuorumError.
+        """
         self._check_free(plan.action)
         self.workspace.claim(plan.creates)
         try:

@@ -47,11 +47,14 @@ class Workspace:
         """What jobs are creating. It is not listed, so nothing builds on a file that a cancel would remove."""
 
     def archives(self) -> list[str]:
-        """Return the default folder of `quorum import`, and those of uploads."""
+        """Return the workspace's existing archives: the folder `archive`, and those made from uploads."""
         return [name for name in self._listed("archive", f"{ARCHIVES}/*") if (self.root / name).is_dir()]
 
     def books(self) -> dict[str, dict[str, Any]]:
-        """Return the YAML files that have instruments or are malformed, each with its unchecked `models`."""
+        """Return the workspace's book files by name, each with its unvalidated `models`.
+
+        A YAML file counts as a book if it has instruments, or cannot be parsed.
+        """
         found = {}
         for name in self._listed("*.yaml", "*.yml"):
             with suppress(OSError):
@@ -87,9 +90,10 @@ class Workspace:
         return sorted(name for name in names if name.isprintable() and name not in self.unfinished)
 
     def confined(self, data: dict[str, Any]) -> dict[str, Any]:
-        """Return settings with their instruments listed. Raises BookError if they name a place outside the folder.
+        """Check that a book's settings name no path outside the workspace, and return them. Raises BookError.
 
-        Every text is taken for a path, so a new setting is covered without being known here.
+        If `instruments` names a file, its list is filled in and checked too. Every string is treated as a path, so a
+        new setting is covered without being known here.
         """
         for setting, text in _texts(data):
             if "\0" in text or text.startswith((S3_PREFIX, "~")) or not is_inside(self.root, self.root / text):

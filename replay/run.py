@@ -145,7 +145,7 @@ class Run:
         self._replayed.write(out)
         this_provenance().write(out)
         tally = Tally(RunDir(out, is_trusted=True), self.book)
-        prices = PriceSampler(self.book)
+        prices = PriceSampler(self.book, report=settings.report and settings.log != "none")
         log = open_log(out, settings.log, tally.watch.apply)
         if not isinstance(log, NoLog):
             log.follow = tally.follow
@@ -183,12 +183,14 @@ class Run:
             )
             write_summary(summary, out)
             return summary
-        sampled = prices.write(out / "prices.parquet")
+        sampled, candles = prices.write(out / "prices.parquet"), prices.candles
         del prices
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
-        return finish(out, facts, report=settings.report, written=log, tally=tally, prices=sampled)
+        return finish(
+            out, facts, report=settings.report, written=log, tally=tally, prices=sampled, candles=candles, is_trial=True
+        )
 
 
 def run_facts(

@@ -22,7 +22,7 @@ import msgspec
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
 from quorum.storage.log import LogMode
-from quorum.storage.rundir import BOOK, SUMMARY, RunDir
+from quorum.storage.rundir import BOOK, REPORT, SUMMARY, RunDir
 from quorum.storage.study import STUDY, Study
 
 if TYPE_CHECKING:
@@ -82,6 +82,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     rule: str = ""
     models: tuple[str, ...] = ()
     summary: RunSummary | None = None
+    has_report: bool = False
     study: StudySummary | None = None
 
 
@@ -265,7 +266,14 @@ def _read(folder: Path) -> Source:
     rule = book.strategy.code.file.removesuffix(".py") if book.strategy.code else str(book.strategy.rule)
     models = book.analysts.models
     return Source(
-        kind="run", name=book.name, folder=folder, written_at=written_at, rule=rule, models=models, summary=summary
+        kind="run",
+        name=book.name,
+        folder=folder,
+        written_at=written_at,
+        rule=rule,
+        models=models,
+        summary=summary,
+        has_report=(folder / REPORT).is_file(),
     )
 
 

@@ -20,7 +20,7 @@ Curve = tuple[Ints, Floats]
 
 
 class Candles(msgspec.Struct, frozen=True):
-    """OHLCV candles as columns, without intervals that had no data. In a report, only times and closes are set."""
+    """OHLCV candles as columns, without intervals that had no data."""
 
     time_s: list[int] = []
     close: list[float] = []

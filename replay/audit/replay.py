@@ -113,7 +113,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         except OSError:  # on Windows, links need a privilege
             shutil.copytree(run_dir / "log", again / "log")
         prices.write(again / "prices.parquet")
-        summary = finish(again, facts, report=REPORT in made)
+        summary = finish(again, facts, report=REPORT in made, candles=prices.candles)
         if REPORT in made and (run_dir / EARNINGS).is_file():
             page = again / REPORT
             page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
@@ -184,7 +184,7 @@ class Repeated:
         data = Data(self._frames(), inputs, self._past(book, span[0]), run.root)
         host = partial(Host, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
         self._engine = Backtest(book, data, self._gateway, sink=self, host=host)
-        self._prices = PriceSampler(book)
+        self._prices = PriceSampler(book, report=(run.root / REPORT).is_file())
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
         """Number of market events before the last journal entry; all of them if the run has a summary."""

@@ -113,7 +113,7 @@ def measure(session: Session, folder: Path) -> None:
     versions = [book_of(change.settings) for change in run.events(BOOKS, BookChanged)]
     instruments = {each.id: each for version in versions for each in version.instruments}
     book = replace(run.book(), instruments=tuple(instruments.values()))
-    prices, rows = PriceSampler(book), 0
+    prices, rows = PriceSampler(book, report=True), 0
     market = (event for event in run.events(JOURNAL, *MARKET_EVENTS) if event.key in instruments)
     while batch := list(islice(market, BATCH_ROWS)):
         rows += len(batch)
@@ -127,4 +127,4 @@ def measure(session: Session, folder: Path) -> None:
             "journal_entries": session.exported.journal_entries,
             "session": f"{session.sentence} Its {origin_of_fills(run)}.",
         }
-        finish(folder, facts)
+        finish(folder, facts, candles=prices.candles)

@@ -87,13 +87,13 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
         crowded=crowded,
         equity=equity_of(candles.time_s, interval_s, (start, end), marks, timeline.buy_and_hold, capital),
     )
-    if timeline.book.has_portfolio:
+    if timeline.book.has_portfolio and chart.equity:
         if (holdings := _holdings.get(timeline)) is None:
             curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
             holdings = Holdings(timeline.book, [*timeline.of(PositionChanged), *actions], curves, marks)
             if timeline.buy_and_hold:  # a completed run, which never changes
                 _holdings.setdefault(timeline, holdings).prepare()
-        chart.weights = holdings.along(chart)
+        chart.weights = holdings.along(chart.equity, interval_s)
     return chart
 
 

@@ -1,28 +1,31 @@
-"""What the page of one book draws: its figures, its chart and its round trips."""
+"""What the page of one book draws: its result, its chart and its round trips. Also the report of a run."""
 
 from __future__ import annotations
 
 import asyncio
+from functools import lru_cache
 from pathlib import Path
 from typing import Annotated
 from weakref import WeakKeyDictionary
 
 import msgspec
 from fastapi import APIRouter, Query
+from starlette.responses import FileResponse
 
 from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.books import Opened
+from quorum.api.served_books import Sources
 from quorum.reports.pages.chart import Chart
-from quorum.reports.pages.figures import Figures, figures_of
-from quorum.reports.pages.results import Summary
+from quorum.reports.pages.tear_sheet import TearSheet, read_tear_sheet
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, BookError, NotFoundError
-from quorum.storage.rundir import SUMMARY, TRIPS, RunDir
+from quorum.storage.rundir import REPORT, TRIPS, RunDir
 
+MAX_KEPT_RESULTS = 16
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
 _indicators = WeakKeyDictionary[Timeline, dict[str, Indicators]]()
 _trades = WeakKeyDictionary[Timeline, Trades]()
@@ -35,19 +38,44 @@ class RoundTrips(msgspec.Struct, frozen=True):
     """In the format of `round_trips.csv`."""
 
 
-@router.get("/figures", **returns(Figures | None))
-async def get_figures(book: BookId, sources: Served) -> Json:
-    """Return the figures of a run as its report shows them, or null unless it has completed. No log is read."""
-    folder = sources.find(book).folder
-    return Json(folder and await asyncio.to_thread(_figures, folder))
+@router.get("/result", **returns(TearSheet | None))
+async def get_result(book: BookId, sources: Served) -> Json:
+    """Return a run's figures, costs, verdict on luck, caveats and equity, as its report shows them.
+
+    The answer is null for a live book, and for a run that did not complete or kept no log.
+    """
+    source = sources.find(book)
+    return Json(source.folder and await asyncio.to_thread(_tear_sheet, source.folder, source.written_at))
 
 
-def _figures(folder: Path) -> Figures | None:
+@lru_cache(maxsize=MAX_KEPT_RESULTS)
+def _tear_sheet(folder: Path, _written_at: int) -> TearSheet | None:
     try:
-        marks = RunDir(folder).curve("equity")
-        return figures_of(msgspec.json.decode((folder / SUMMARY).read_bytes(), type=Summary), marks)
-    except (ArchiveError, OSError, LookupError, *UNREADABLE):  # the caveats of its state say what is wrong
+        return read_tear_sheet(folder)
+    except (ArchiveError, ArithmeticError, LookupError, *UNREADABLE):  # the caveats of its state say what is wrong
         return None
+
+
+@router.get("/report", response_class=FileResponse)
+def get_report(book: BookId, sources: Served) -> FileResponse:
+    """Download a run's `report.html`."""
+    path = _file(sources, book, REPORT)
+    if path is None:
+        raise NotFoundError(f"{book} has no report; `quorum replay` writes one, unless it is given --no-report")
+    # The folder may be a stranger's, so the file's scripts must never run as a page of this server.
+    name, policy = f"{book.partition(':')[2]}.html", {"content-security-policy": "sandbox; default-src 'none'"}
+    return FileResponse(path, headers=policy, media_type="application/octet-stream", filename=name)
+
+
+def _file(sources: Sources, book: str, name: str) -> Path | None:
+    """Return a file of a run's folder, if it has it. Raises ArchiveError if the folder contains a link."""
+    folder = sources.find(book).folder
+    if folder is None or not (folder / name).is_file():
+        return None
+    try:
+        return RunDir(folder).root / name
+    except ArchiveError as error:
+        raise ArchiveError(str(error).replace(str(folder), book)) from None
 
 
 @router.get("/chart", **returns(Chart))
@@ -84,11 +112,11 @@ async def get_chart(
 
 
 @router.get("/round-trips", **returns(RoundTrips))
-async def list_round_trips(book: BookId, sources: Served, timeline: Opened) -> Json:
+async def list_round_trips(book: BookId, sources: Served) -> Json:
     """Return every round trip with its result, its reasons and its orders."""
-    folder = sources.find(book).folder
-    if folder and (folder / TRIPS).is_file():
-        return Json(RoundTrips((RunDir(folder).root / TRIPS).read_text("utf-8", "replace")))
+    if path := _file(sources, book, TRIPS):
+        return Json(RoundTrips(path.read_text("utf-8", "replace")))
+    timeline = await sources.open(book)
     if timeline not in _trades or _trades[timeline].book is not timeline.book:
         _trades[timeline] = Trades(timeline)
     return Json(RoundTrips(await _trades[timeline].csv(timeline)))

@@ -41,6 +41,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     written_at: int
     summary: RunSummary | None
     """Null if the run did not complete."""
+    has_report: bool
 
 
 class Books(msgspec.Struct, frozen=True):

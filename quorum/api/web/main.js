@@ -10,6 +10,7 @@ import { booksPage } from "./pages/books.js";
 import { comparePage } from "./pages/compare.js";
 import { inboxPage } from "./pages/inbox.js";
 import { modelsPage } from "./pages/models.js";
+import { resultPage } from "./pages/result.js";
 import { studyPage } from "./pages/study.js";
 import { showWhy } from "./pages/why.js";
 import { newPage, whatIfPage } from "./pages/work.js";
@@ -18,7 +19,7 @@ import { checkServer, server, showFrame, showLost } from "./parts/frame.js";
 
 const PAGES = new Map(Object.entries({
   books: booksPage, book: bookPage, models: modelsPage, compare: comparePage, "what-if": whatIfPage, inbox: inboxPage,
-  new: newPage, study: studyPage,
+  new: newPage, result: resultPage, study: studyPage,
 }));
 const CHECK_EVERY_MS = 3000;
 const MIN_PAUSE_MS = 100;
@@ -53,7 +54,7 @@ function coalesced(work) {
 function defaultBook(page) {
   const [live, run] = [server.live[0]?.id, server.runs[0]?.id];
   if (page === "book" || page === "models") return live ?? run;
-  return page === "what-if" || (page === "inbox" && !live) ? run : null;
+  return page === "what-if" || page === "result" || (page === "inbox" && !live) ? run : null;
 }
 
 async function contentOf(route) {

@@ -1,50 +1,37 @@
-// Runs report.html: the parts of a run's page, drawn from data in the file. quorum/reports/pages/run_report.py writes both.
+// Runs report.html: the parts of a run's pages, drawn from data in the file. quorum/reports/pages/run_report.py writes both.
 
 import { h, patch } from "./lib/dom.js";
-import * as format from "./lib/format.js";
 import { current, startRouting } from "./lib/route.js";
 import { calibrationCard } from "./pages/models-charts.js";
 import { prose } from "./parts/basics.js";
-import { resultCards, resultTiles } from "./parts/results.js";
-import { chosenOf, readTrades, tradeCard, tradeTables } from "./parts/trades.js";
+import { embeddedChart } from "./parts/embedded-chart.js";
+import { bookOf, resultCards, resultOverview } from "./parts/results.js";
+import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "./parts/trades.js";
 import { tradingChart, viewOf } from "./parts/trading-chart.js";
 
 const run = JSON.parse(document.getElementById("data").textContent);
-const [{ equity, weights, bar_s, view: period }] = run.charts;
+const [{ bar_s, view: period }] = run.charts;
 const trades = readTrades(run.trades);
-const book = { ...run.book, bar_s, end: period[1], instruments: run.charts.map(({ instrument }) => instrument) };
+const book = { ...bookOf(run.sheet), bar_s };
 const fill = (id, ...content) => patch(document.getElementById(id), content);
-let data;
+let [drawn, data] = [];
 
-/** Return an instrument's chart, with what all share, and with the ends of its trades as fills. */
-function completed(chart) {
-  const ends = trades.filter(({ instrument }) => instrument === chart.instrument).flatMap((trade) => {
-    const kinds = trade.side === "long" ? ["buy", "sell"] : ["sell", "buy"];
-    const end = (time_s, kind, order, price, why) =>
-      (time_s ? [{ time_s, kind, order, sentence: `#${trade.id}, ${kind} at ${format.price(price)}: ${why}` }] : []);
-    return [
-      ...end(trade.opened, kinds[0], trade.orders[0], trade.entry, trade.whyIn),
-      ...end(trade.closed, kinds[1], trade.orders.at(-1), trade.exit, trade.whyOut),
-    ];
-  });
-  const halts = [book.name, chart.instrument].flatMap((key) => (Object.hasOwn(run.halts, key) ? run.halts[key] : []));
-  return { ...chart, equity, weights, markers: [...chart.markers, ...halts, ...ends] };
-}
-
-fill("tiles", resultTiles(run.figures));
-fill("results", resultCards(run.figures));
+fill("sheet", resultOverview(run.sheet));
+fill("results", resultCards(run.sheet.result));
 fill("calibrations", Object.entries(run.calibrations).map(([model, calibration]) => calibrationCard({ model, calibration })));
 startRouting(() => {
   const chart = run.charts.find(({ instrument }) => instrument === current().instrument) ?? run.charts[0];
-  if (data?.instrument !== chart.instrument) data = completed(chart);
-  const [trade, view] = [chosenOf(trades), viewOf(current(), ...period, book.end) ?? period];
-  const note = prose("Prices are samples; `quorum serve RUN` has candles, stops and indicators.");
+  const [trade, view] = [chosenOf(trades), viewOf(current(), ...period, period[1]) ?? period];
+  const wanted = String([chart.instrument, view]);
+  if (drawn !== wanted) [drawn, data] = [wanted, embeddedChart(run, chart, trades, view)];
+  const note = prose("`quorum serve RUN` also draws stops, indicators and votes, and has every bar.");
   fill("workbench",
+    instrumentsTable(trades, book, run.sheet.unrealised),
     h("div.workbench",
-      tradingChart({ data, view, period, instruments: book.instruments, trades, note }),
+      tradingChart({ data, period, instruments: book.instruments, trades, note }),
       trade && h("div.beside", { tabindex: 0 }, tradeCard(trade, trades, book, run.evidence)),
     ),
-    tradeTables(trades, book, run.unrealised),
+    tradesTable(trades, book),
   );
   document.querySelector("main").ariaBusy = false;
 });

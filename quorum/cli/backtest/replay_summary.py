@@ -3,31 +3,34 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 
-import msgspec
 import typer
 
 from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.metrics import PESSIMISTIC
 from quorum.reports.pages.results import Summary, Unlogged
+from quorum.reports.pages.tear_sheet import Cost, Measured, Result, costs_of, remarks_of, result_of
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.book.book import Book
 from quorum.storage.log import NOT_AUDITABLE
+from quorum.storage.rundir import RunDir
 
-SHOWN = (
-    ("total_return_pct", "total return %"),
-    ("cagr_pct", "CAGR %"),
-    ("sharpe", "Sharpe"),
-    ("sortino", "Sortino"),
-    ("max_drawdown_pct", "max drawdown %"),
-    ("alpha_pct", "alpha %"),
-    ("beta", "beta"),
-)
+SHOWN = {
+    "total_return_pct": "total return %",
+    "pessimistic_return_pct": "with pessimistic fills",
+    "cagr_pct": "CAGR %",
+    "sharpe": "Sharpe",
+    "sortino": "Sortino",
+    "max_drawdown_pct": "max drawdown %",
+    "alpha_pct": "alpha %",
+    "beta": "beta",
+}
 """Metrics that the table compares with buy and hold, and their labels."""
 FULLY_INVESTED_PCT = 100.0
 """Exposure of buy and hold. A book that invests a tenth as much should expect a tenth of its return and drawdown."""
@@ -39,20 +42,19 @@ def run_replay(book: Book, settings: Settings, as_json: bool = False) -> None:
     run = Run(book, settings)
     tell(*(f"warning: {each}" for each in run.cautions()))
     summary = run_with_progress(run)
-    print_result(summary, settings, as_json, run.unanswered)
+    print_result(run.book, summary, settings, as_json, run.unanswered)
 
 
-def print_result(summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()) -> None:
+def print_result(
+    book: Book, summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()
+) -> None:
     """Print a run's summary and where its report is. Exits if the run was interrupted."""
     if as_json:
         sys.stdout.write((settings.out / "summary.json").read_text("utf-8"))
     else:
-        _print_summary(summary)
+        _print_summary(book, summary, settings.out)
         say(settings.out / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
     tell(*remarks)
-    if not as_json and (met := summary.corporate_actions):
-        received = f"{met.dividends:,}, worth {met.dividends_received:,.2f} {summary.currency}"
-        say(f"dividends: {received}; splits: {met.splits:,}; delistings: {met.delistings:,}")
     if summary.interrupted:
         raise typer.Exit(INTERRUPTED)
 
@@ -65,30 +67,24 @@ def completed(book: Book, settings: Settings) -> Summary | Unlogged:
     return summary
 
 
-def _print_summary(summary: Summary | Unlogged) -> None:
-    """Print the key figures of a replay, its caveats and its speed."""
+def _print_summary(book: Book, summary: Summary | Unlogged, folder: Path) -> None:
+    """Print the result of a replay, as its report and its page show it, and its speed."""
     say(f"{summary.book}, {summary.start} to {summary.end}")
     if isinstance(summary, Unlogged):
         equity = f"{summary.start_equity:,.2f} to {summary.end_equity:,.2f} {summary.currency}"
         say(f"equity {equity}; {summary.orders:,} orders, {summary.fills:,} fills")
+        if summary.pessimistic_return_pct is not None:
+            say(f"return with pessimistic fills: {figure(summary.pessimistic_return_pct)} %")
+        say(*(": ".join(row) for row in _cost_rows(costs_of(summary))))
+        remarks = remarks_of(summary)
     else:
-        print_table(("", "this book", "buy and hold"), _rows(summary))
-    for reason, amount in (summary.overnight or {}).items():
-        say(f"{reason} {'received' if amount < 0 else 'paid'}: {abs(amount):,.2f} {summary.currency}")
-    if totals := summary.derivatives:
-        paid = f"{totals.funding_paid:,.2f} {summary.currency} in {totals.funding_payments:,} payments"
-        say(f"funding paid: {paid}; liquidations: {totals.liquidations:,}")
-    if summary.interrupted:
-        emphasize("Partial: the run was interrupted.")
-    for sentence in filter(None, (summary.decided_by, *summary.notes)):
-        say(sentence)
-    if not isinstance(summary, Unlogged) and (trips := summary.risk.breakers):
-        say(f"Breakers that tripped: {', '.join(f'{rule} {count:,}' for rule, count in trips.items())}.")
-    covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
-    now, earlier = sum(each.cost_usd for each in covered), sum(each.recorded_cost_usd for each in covered)
-    if now or earlier:
-        say(f"Models cost ${now:,.4f} in this run and ${earlier:,.4f} when recorded; returns are before these costs.")
-    print_caveats(summary.caveats)
+        result = result_of(Measured.read(RunDir(folder, is_trusted=True), book, summary))
+        print_table(("", "this book", "buy and hold"), (*_rows(result, summary), *_cost_rows(result.costs)))
+        emphasize(result.luck.sentence)
+        say(*filter(None, [result.luck.note]))
+        remarks = result.remarks
+    print_caveats(remarks.caveats)
+    say(*remarks.other_caveats, *remarks.assumptions)
     timing, digest = summary.timing, summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
     speed = f"{timing['replayed_s']} s ({timing['events_per_s']:,} events/s)"
     say(f"{summary.run['journal_entries']:,} events in {speed}{digest}")
@@ -96,17 +92,22 @@ def _print_summary(summary: Summary | Unlogged) -> None:
         say(f"{NOT_AUDITABLE[summary.log].capitalize()}.")
 
 
-def _rows(summary: Summary) -> Iterator[tuple[str, ...]]:
-    own = summary.metrics.get
-    for name, label in SHOWN:
-        yield label, figure(own(name)), figure(summary.buy_and_hold.get(name))
-        if name == "total_return_pct" and summary.pessimistic_return_pct is not None:
-            yield "with pessimistic fills", figure(summary.pessimistic_return_pct)
+def _rows(result: Result, summary: Summary) -> Iterator[tuple[str, ...]]:
+    measures = {each.name: each for each in (*result.performance, *result.trading)}
+    for name, label in SHOWN.items():
+        if name != PESSIMISTIC.name:
+            yield label, figure(measures[name].value), figure(measures[name].benchmark)
+        elif measures[name].value is not None:
+            yield label, figure(measures[name].value)
     until = " before it was idle" if summary.stopped and summary.stopped.idle_days else ""
-    yield f"mean exposure %{until}", figure(own("gross_exposure_pct")), figure(FULLY_INVESTED_PCT)
-    yield "trades", figure(own("trades"), 0)
-    for name in ("win_rate_pct", "profit_factor", "fees_paid", "slippage_paid"):
-        yield name.replace("_pct", " %").replace("_", " "), figure(own(name))
+    yield f"mean exposure %{until}", figure(measures["gross_exposure_pct"].value), figure(FULLY_INVESTED_PCT)
+    yield "trades", figure(measures["trades"].value, 0)
+    yield "win rate %", figure(measures["win_rate_pct"].value)
+    yield "profit factor", figure(measures["profit_factor"].value)
+
+
+def _cost_rows(costs: Iterable[Cost]) -> Iterator[tuple[str, ...]]:
+    return ((each.label[0].lower() + each.label[1:], figure(each.amount)) for each in costs)
 
 
 def figure(value: float | None, decimals: int = 2) -> str:

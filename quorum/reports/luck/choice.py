@@ -23,7 +23,7 @@ from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.results import trial_of_run
+from quorum.reports.pages.results import Summary, trial_of_run
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
@@ -65,8 +65,11 @@ class Choice(NamedTuple):
         """Test the chosen run for luck, allowing for all logged backtests and `other_trials` more."""
         if not 0 <= other_trials <= MAX_TRIALS:
             raise QuorumError(f"there cannot be {other_trials:,} other trials; use 0 to {MAX_TRIALS:,}")
+        return self.judged(max(count_trials(self.chosen.trials), self.chosen.trials_then) + other_trials)
+
+    def judged(self, trials: int) -> Verdict:
+        """Test the chosen run for luck, allowing for this many backtests in all."""
         chosen = self.chosen
-        trials = max(count_trials(chosen.trials), chosen.trials_then) + other_trials
         column = self.rows.index(chosen.row)
         yearly = returns_per_year(self.days, chosen.periods_per_year)
         verdict = judge(self.returns, column, trials, yearly, self.market, cash=self.cash, trades=chosen.trades)
@@ -159,7 +162,12 @@ def _of_run(run: Finished) -> Choice:
     table = read_parquet(path.read_bytes(), path, ["time", "equity", "buy_and_hold"])
     times = table["time"].cast(pa.int64()).to_numpy()
     days = TradingDays.of(book, RunDir(run.folder).prices())
-    own, market = (days.returns(times, table[name].to_numpy()) for name in ("equity", "buy_and_hold"))
+    return choice_of_run(book, summary, days, times, table["equity"].to_numpy(), table["buy_and_hold"].to_numpy())
+
+
+def choice_of_run(book: Book, summary: Summary, days: TradingDays, times: Ints, equity: Floats, held: Floats) -> Choice:
+    """Return a single run, given its equity and the value of buy and hold at the `times` of its marks."""
+    own, market = days.returns(times, equity), days.returns(times, held)
     partial = ["The run was interrupted, so only a part of its period is judged."] if summary.interrupted else []
     chosen = Chosen(
         row=0,

@@ -58,6 +58,8 @@ def independent_trials(returns: Floats) -> float:
 
     It draws normal scores with the trials' correlations, and matches the 90th percentile of their maximum.
     """
+    if returns.shape[1] == 1:
+        return 1.0
     best = np.zeros(SAMPLES)
     for columns in _varying(returns):
         scores = _normal_draws(len(returns)) @ (columns - columns.mean(axis=0))

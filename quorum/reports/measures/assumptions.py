@@ -7,9 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from quorum.display.formats import number
+from quorum.reports.measures.curves import Curve
+from quorum.reports.measures.trades import Trading
 from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.costs import Fees
 
 MAX_NAMED, MAX_GROUPS = 3, 4
+FEW_DAYS = 30
+"""Number of daily returns below which annual ratios say little."""
 Unused = Mapping[str, Sequence[str]]
 """Instruments by the kind of their data that a run has not read; see `Archive.unused`."""
 _WHY_UNUSED = {
@@ -50,6 +56,33 @@ def caveats(book: Book, unused: Unused) -> Iterator[str]:
             f"{_named(unknown)}: the currency is unknown, so the prices counted as {book.currency}; state it with"
             " `quorum import --define currency=CODE`."
         )
+
+
+def of_figures(book: Book, trading: Trading, curve: Curve) -> Iterator[str]:
+    """Yield what the simulated exchange charged, what the stops cost, and what the figures leave out."""
+    venue = book.venue
+    maker = f"{venue.maker_bps:g} bps maker fee" if trading.maker_fills else "no maker fills"
+    share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
+    text = (
+        f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.latency_ms} ms latency each way, {share}."
+    )
+    if others := [f"{name} {value:g}" for name in Fees.__struct_fields__[2:] if (value := getattr(venue, name))]:
+        text += f" Other costs: {', '.join(others)}."
+    yield text + " venue.fees sets other costs for some instruments." * bool(venue.fees)
+    if kinds := trading.stop_fills:
+        cost, slippage = float(trading.stop_cost), float(trading.stop_slippage)
+        fills = "1 stop fill" if kinds.total() == 1 else f"{kinds.total():,} stop fills"
+        if kinds.keys() != {"stop"}:
+            fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
+        yield (
+            f"{fills} cost {number(cost)} {book.currency} against the trigger: {number(slippage)} slippage, and"
+            f" {number(cost - slippage)} because the price ran past it (see venue.stop_overrun_pct)."
+        )
+    if count := len(trading.open()):
+        still = "One round trip is" if count == 1 else f"{count:,} round trips are"
+        yield f"{still} still open: counted in equity at the last price, but not in the measures of trades."
+    if (days := len(curve.daily)) < FEW_DAYS and not curve.is_stopped:
+        yield f"With {'one daily return' if days == 1 else f'{days} daily returns'}, annual figures say little."
 
 
 def _in_words(instrument: Instrument, book: Book) -> dict[str, str]:

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
+from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import spread_times
 from quorum.reports.measures.instrument_rows import ByInstrument
 from quorum.reports.measures.late_bars import LateBars
@@ -49,8 +50,9 @@ def _prices_of(frame: Frame) -> Floats:
 class PriceSampler:
     """Samples each instrument's prices for a run's report: the first, and the last of every `mark_every_min`."""
 
-    def __init__(self, book: Book) -> None:
-        """Sample once per `mark_every_min` of the book."""
+    def __init__(self, book: Book, *, report: bool = False) -> None:
+        """Sample once per `mark_every_min` of the book. For a `report`, collect candles too."""
+        self.candles = CandleSampler(book) if report else None
         self._instruments = [instrument.id for instrument in book.instruments]
         cuts = {at for each in book.instruments if each.roll_to for at in spread_times(book, each)}
         self._every_ns, self._cuts = book.mark_every_min * NS_PER_MIN, np.array([*sorted(cuts), NEVER], np.int64)
@@ -66,7 +68,9 @@ class PriceSampler:
         """Sample a frame as far as the desk has processed it. `total_rows` counts the rows of all frames so far."""
         count, self._rows = total_rows - self._rows, total_rows
         for lo in range(0, count, BATCH_ROWS):
-            self._sample(frame.cut(lo, min(lo + BATCH_ROWS, count)))
+            self._sample(batch := frame.cut(lo, min(lo + BATCH_ROWS, count)))
+            if self.candles:
+                self.candles.add(batch)
 
     def _sample(self, frame: Frame) -> None:
         """As for the agents, a mark sees the prices of its moment, and a late bar sets none."""

@@ -15,6 +15,22 @@ _IN_SHORT = {
     SMALL_LOAN: "a small free loan",
 }
 """From the most important to the least."""
+_GRAVE = (
+    "Partial: ",
+    "No trade was made",
+    "stopped trading",
+    "The account owes",
+    "equity was below zero",
+    "The venue closed",
+    "With pessimistic fills",
+    "is optimistic",
+    "is too good",
+    "means something only if",
+    "may remember",
+    "searches the web",
+)
+"""Phrases of the caveats that can void a result. Those are never folded away."""
+FEW = 3
 
 
 def _rank(caveat: str) -> int:
@@ -24,6 +40,17 @@ def _rank(caveat: str) -> int:
 def by_importance(*caveats: str) -> tuple[str, ...]:
     """Return caveats with the routine ones last. The others keep their order."""
     return tuple(sorted(caveats, key=_rank))
+
+
+def most_important(caveats: Iterable[str]) -> tuple[list[str], list[str]]:
+    """Split caveats into those to show beside a result, and the rest.
+
+    All grave ones are shown. If they are fewer than `FEW`, the next ones that are not routine fill their place.
+    """
+    distinct = list(dict.fromkeys(caveats))
+    first = [each for each in distinct if any(phrase in each for phrase in _GRAVE)]
+    first += [each for each in distinct if each not in first and not _rank(each)][: max(0, FEW - len(first))]
+    return first, [each for each in distinct if each not in first]
 
 
 def digest(caveats: Iterable[str]) -> str:

@@ -21,7 +21,7 @@ from quorum.agents.common.actions import DELISTED, in_new_shares, per_new_share,
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import ONE, ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
-from quorum.agents.common.rates import Rates, currency_gain
+from quorum.agents.common.rates import Rates, currency_gain, unrealised_pnl
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.reports.explain.evidence import Reason
@@ -496,6 +496,16 @@ class Trading:
     def point_value(self, position: PositionChanged) -> Decimal:
         """Return the value of a price move of 1 per unit held, in the book's currency: multiplier times FX rate."""
         return self.multiplier[position.instrument] * (position.rate or ONE)
+
+    def last_price(self, instrument: str, prices: Prices) -> Decimal:
+        """Return the price at which an open position is valued: the last one, or its cost if there is none."""
+        sampled = prices.get(instrument)
+        return exact(float(sampled[1][-1])) if sampled else self.positions[instrument].average_price
+
+    def unrealised(self, instrument: str, prices: Prices) -> Decimal:
+        """Return the result of an open position at the last price, in the book's currency."""
+        price, rate = self.last_price(instrument, prices), self.rate(instrument, prices, NEVER)
+        return unrealised_pnl(self.positions[instrument], self.multiplier[instrument], price, rate)
 
     def rate(self, instrument: str, prices: Prices, at: int) -> Decimal:
         """Return the exchange rate from an instrument's currency to the book's, as last sampled by the time `at`."""

@@ -17,7 +17,7 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
-from quorum.agents.common.rates import currency_gain, unrealised_pnl
+from quorum.agents.common.rates import currency_gain
 from quorum.agents.common.snapshot import NEVER
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.measures.curves import total_return
@@ -79,7 +79,9 @@ class Parts:
         """Add a round trip, and return it."""
         hour = _HOURS[trip.opened_at // (60 * NS_PER_MIN) % 24]
         groups = trip.backers, trip.instrument, self._regimes.of(trip), trip.side, _holding_time(trip), hour
-        self._pnls[groups] += trip.net if trip.closed_at is not None else trip.net + unrealised(self._results, trip)
+        self._pnls[groups] += trip.net
+        if trip.closed_at is None:
+            self._pnls[groups] += self._results.trading.unrealised(trip.instrument, self._results.prices)
         self._counts[groups] += 1
         self._sources.add(trip)
         return trip
@@ -99,13 +101,6 @@ class Parts:
                     trades[name] += self._counts[groups]
             by[table] = _rounded({name: sums[name] for name in sorted(sums, key=_rank)} | cash, trades, profit)
         return Attribution(results.book.currency, profit, by, list(_notes(by)))
-
-
-def unrealised(results: Results, trip: RoundTrip) -> Decimal:
-    """Return the result of an open round trip's position at the last price."""
-    trading, name = results.trading, trip.instrument
-    rate = trading.rate(name, results.prices, NEVER)
-    return unrealised_pnl(trading.positions[name], trading.multiplier[name], _last_price(results, trip), rate)
 
 
 def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[Part]:
@@ -194,7 +189,8 @@ class _Sources:
     def add(self, trip: RoundTrip) -> None:
         first = trip.entries.intended / trip.shares if trip.entries.orders else trip.entry_price
         if trip.closed_at is None:
-            last, until = _last_price(self._results, trip), int(self._results.marks.times[-1])
+            last = self._results.trading.last_price(trip.instrument, self._results.prices)
+            until = int(self._results.marks.times[-1])
         elif trip.is_delisted:
             last, until = trip.exit_price or ZERO, trip.closed_at
         else:
@@ -231,12 +227,6 @@ class _Sources:
             "sizing": profit - total(costs.values()) - size * self._returned,
             **costs,
         }
-
-
-def _last_price(results: Results, trip: RoundTrip) -> Decimal:
-    """Return the price at which an open round trip is valued: the last one, or its cost if there is none."""
-    sampled = results.prices.get(trip.instrument)
-    return exact(float(sampled[1][-1])) if sampled else results.trading.positions[trip.instrument].average_price
 
 
 class _Drift:

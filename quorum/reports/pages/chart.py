@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import cast
 
@@ -15,6 +15,7 @@ from quorum.agents.common.periods import WEEK_S
 from quorum.agents.common.rates import Rates
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
+from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.trades import Change
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -23,13 +24,11 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusReached
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.rundir import Prices, RunDir
+from quorum.storage.rundir import Prices
 
 INTERVALS_S = (1, 5, 15, 60, 300, 900, 1_800, 3_600, 7_200, 14_400, 43_200, 86_400, WEEK_S, 4 * WEEK_S)
 HALTS = BreakerReset, BookResumed, BreakerTripped, BookPaused, KillSwitchPulled
 """Later ones are drawn over earlier ones."""
-MAX_SAMPLES = 60_000
-"""Most sampled prices of all instruments together."""
 MAX_WEIGHTS = 1_600
 """Most times at which weights are drawn."""
 MAX_KEPT_WEIGHTS = 4_000_000
@@ -231,11 +230,10 @@ class Holdings:
         table = np.array([values[name] for name in sorted(values)]).reshape(len(values), len(marks))
         return sorted(values), table / np.where(equity == 0.0, np.inf, equity)
 
-    def along(self, chart: Chart) -> Weights:
-        """Return the portfolio's weights at the times of a chart's equity curve. Small ones are summed as "Others"."""
-        time_s = chart.equity.time_s if chart.equity else []
-        time_s = time_s[:: -(1 + len(time_s) // MAX_WEIGHTS)][::-1]
-        names, table = self._at(_rows_by(self._times, (np.array(time_s, np.int64) + chart.interval_s) * NS_PER_S))
+    def along(self, equity: Equity, interval_s: int) -> Weights:
+        """Return the portfolio's weights at the times of an equity curve. Small ones are summed as "Others"."""
+        time_s = equity.time_s[:: -(1 + len(equity.time_s) // MAX_WEIGHTS)][::-1]
+        names, table = self._at(_rows_by(self._times, (np.array(time_s, np.int64) + interval_s) * NS_PER_S))
         ranked = np.argsort(-np.abs(table).sum(axis=1), kind="stable")
         held, rest = [(names[n], table[n]) for n in sorted(ranked[:NAMED_WEIGHTS])], table[ranked[NAMED_WEIGHTS:]]
         held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
@@ -266,38 +264,34 @@ def _rows_by(times: Ints, at: Ints) -> Ints:
     return rows
 
 
-def sampled_charts(
-    run: RunDir, names: Sequence[str], prices: Prices, marks: Curve, held: Curve, most: int
-) -> list[Chart]:
-    """Build a chart of up to `most` points for each instrument in `names`, from a run's sampled prices, without fills.
+def sampled_equity(prices: Prices, marks: Curve, held: Curve, most: int) -> tuple[int, Equity]:
+    """Reduce a run's equity to at most about `most` points. Return the seconds between the points, and the points.
 
-    `marks` is the equity curve, and `held` that of buy and hold. They are the same for all charts, so only the first
-    carries them.
+    `marks` is the equity curve, and `held` that of buy and hold. Times without prices, such as weekends, get no point.
     """
-    span, times = (
-        (marks[0].item(0), marks[0].item(-1)),
-        max((at for at, _ in prices.values()), key=len, default=marks[0]),
-    )
+    span = marks[0].item(0), marks[0].item(-1)
+    times = max((at for at, _ in prices.values()), key=len, default=marks[0])
     gaps = np.sort(np.diff(times)) // NS_PER_S
     usual_s = max(each for each in INTERVALS_S if each <= max(gaps[len(gaps) // 2 :][:1].sum(), 1))
-    interval_s, charts = interval_for(span[1] - span[0], most, usual_s), list[Chart]()
-    actions = defaultdict[str, list[ActionApplied]](list)
-    for action in run.events("orders", ActionApplied):
-        actions[action.key].append(action)
-    for name in names:
-        (at, price), shares = prices.get(name, (times[:0], np.empty(0))), Shares.of(actions[name], name, span[1] + 1)
-        starts = candle_of(at, interval_s)
-        lasts = np.flatnonzero(np.diff(starts, append=-1))
-        lasts = lasts[:: -(1 + len(lasts) * len(names) // MAX_SAMPLES)][::-1]
-        chart = Chart(
+    interval_s = interval_for(span[1] - span[0], most, usual_s)
+    return interval_s, equity_of(candle_of(times, interval_s).tolist(), interval_s, span, marks, held)
+
+
+def sampled_charts(
+    names: Sequence[str], sampler: CandleSampler, actions: Mapping[str, list[ActionApplied]], span: tuple[int, int]
+) -> list[Chart]:
+    """Return a chart of each of a book's instruments over a whole run, with only its candles and corporate actions."""
+    interval_s = interval_for(span[1] - span[0], sampler.most, sampler.interval_s)
+    shares = [Shares.of(actions.get(name, ()), name, span[1] + 1) for name in names]
+    return [
+        Chart(
             instrument=name,
             interval_s=interval_s,
             bar_s=interval_s,
             view=(candle_of(span[0], interval_s), candle_of(span[1], interval_s) + interval_s),
-            shares=shares,
-            candles=Candles(starts[lasts].tolist(), (price[lasts] * shares.factor(at[lasts])).tolist()),
-            markers=markers_of(actions[name], interval_s),
+            shares=own,
+            candles=candles,
+            markers=markers_of(actions.get(name, ()), interval_s),
         )
-        charts.append(chart)
-    charts[0].equity = equity_of(candle_of(times, interval_s).tolist(), interval_s, span, marks, held)
-    return charts
+        for name, own, candles in zip(names, shares, sampler.candles(interval_s, shares), strict=True)
+    ]

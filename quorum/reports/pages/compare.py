@@ -23,6 +23,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.storage.rundir import SUMMARY, RunDir, open_run
 
 VALUE_CHARS = 100
+PARTIAL = "Partial: the run was interrupted."
 
 
 class Finished(NamedTuple):
@@ -65,7 +66,7 @@ class Finished(NamedTuple):
     @property
     def caveats(self) -> tuple[str, ...]:
         """What to know before quoting a figure."""
-        partial = ("Partial: the run was interrupted.",) if self.summary.interrupted else ()
+        partial = (PARTIAL,) if self.summary.interrupted else ()
         return (*partial, *self.summary.caveats)
 
 

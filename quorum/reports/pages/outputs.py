@@ -14,16 +14,18 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.agents.common.money import CONTEXT
+from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.attribution import Parts
-from quorum.reports.pages.results import Ended, Results, Summary, read_results
+from quorum.reports.pages.results import Ended, Results, Summary, read_results, trial_of_run
 from quorum.reports.pages.run_report import write_report
 from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, numbered_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, Rebalances
 from quorum.schemas.codec import encode
 from quorum.storage.log import FileLog
-from quorum.storage.rundir import TRIPS, WEIGHTS, Prices, RunDir
+from quorum.storage.rundir import REPORT, TRIPS, WEIGHTS, Prices, RunDir
+from quorum.storage.trial_log import count_trials
 
 
 def finish(
@@ -34,6 +36,8 @@ def finish(
     written: FileLog | None = None,
     tally: Tally | None = None,
     prices: Prices | None = None,
+    candles: CandleSampler | None = None,
+    is_trial: bool = False,
 ) -> Summary:
     """Write a run's summary, trade tables, equity curve and report from its log, and return the summary.
 
@@ -41,9 +45,14 @@ def finish(
     depends on wall time), and anything else that belongs under `run` in `summary.json`. Pass the `written` log, its
     `tally` or the `prices`, if you still have them, to save reading them. Raises ArchiveError if the folder is not a
     run's.
+
+    Without `candles`, the report's chart has no prices. With `is_trial`, the summary records how many backtests the
+    user has made on this data, for the verdict on luck.
     """
     with localcontext(CONTEXT):
         results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices, tally)
+        if is_trial:
+            results.summary.timing["trials"] = count_trials([trial_of_run(results.book, results.summary)])
         rebalances, parts = Rebalances(results), Parts(results)
         write_csv(run_dir / "trades.csv", FILLS, map(rebalances.count, results.fills()))
         write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(map(parts.count, results.trading.trips())))
@@ -53,7 +62,8 @@ def finish(
         pa.default_memory_pool().release_unused()  # the report is the peak of a run's memory
         write_summary(results.summary, run_dir)
         if report:
-            write_report(results, rebalances, parts.attribution(), run_dir / "report.html")
+            candles = candles or CandleSampler(results.book)
+            write_report(results, rebalances, parts.attribution(), candles, run_dir / REPORT)
     return results.summary
 
 

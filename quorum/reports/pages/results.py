@@ -95,6 +95,10 @@ class Summary(Ended, kw_only=True):
 
     open_trades: int
     """Round trips that are still open; the measures of trades leave them out."""
+    unrealised_pnl: dict[str, float] = {}
+    """The result of each of those at the last price, by instrument."""
+    assumptions: tuple[str, ...] = ()
+    """How fills were simulated, what the stops cost, and what the figures leave out."""
     metrics: Values
     buy_and_hold: Values
     max_drawdown: DrawdownSpan | None
@@ -105,7 +109,10 @@ class Summary(Ended, kw_only=True):
     run: dict[str, object]
     """The host's facts about the run: inputs, events, versions."""
     timing: dict[str, object]
-    """Facts that depend on the machine and on when the run took place."""
+    """Facts that depend on the machine and on when the run took place.
+
+    `trials` is the number of different backtests on this data that the user had made by then, including this one.
+    """
 
     @property
     def shown_metrics(self) -> Values:
@@ -170,6 +177,8 @@ def read_results(
         log=run.log_mode(),
         end_equity=float(marks.equity[-1]),
         open_trades=len(trading.open()),
+        unrealised_pnl={x.instrument: float(trading.unrealised(x.instrument, prices)) for x in trading.open()},
+        assumptions=tuple(assumptions.of_figures(book, trading, curve)),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
         buy_and_hold=measure(CURVE_METRICS, curve_of(book, days, marks.times, held, held)),
         max_drawdown=fall

@@ -25,22 +25,23 @@ from jinja2.bccache import Bucket
 from markupsafe import Markup, escape
 
 from quorum.display import formats
+from quorum.reports.candles import candle_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.evidence import Trail
+from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS
 from quorum.reports.measures.trades import Change
-from quorum.reports.pages.attribution import TITLES, Attribution, unrealised
-from quorum.reports.pages.chart import Holdings, markers_of, sampled_charts
-from quorum.reports.pages.figures import figures_of
+from quorum.reports.pages.attribution import TITLES, Attribution
+from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
 from quorum.reports.pages.script_bundle import WEB, bundle
+from quorum.reports.pages.tear_sheet import Measured, tear_sheet_of
 from quorum.reports.pages.weights import Rebalances, weights_section
-from quorum.schemas.base import NS_PER_DAY, Event
-from quorum.schemas.book.costs import Fees
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, TradeProposed
 from quorum.schemas.events.execution import OrderFilled
@@ -59,36 +60,34 @@ MAX_POINTS = 10_000
 """Maximum number of points per curve: the hours of a year."""
 BLOCK_CHARS = 65_536
 """How much of a file is copied into a page at once."""
-FEW_DAYS = 30
-"""Number of daily returns below which annual ratios say little."""
-CONFIDENT = 1.96
-"""Standard errors on each side of a 95 % interval."""
 
 Text = TweetPosted | NewsPublished
 
 
-def write_report(results: Results, rebalances: Rebalances, attribution: Attribution, path: Path) -> None:
+def write_report(
+    results: Results, rebalances: Rebalances, attribution: Attribution, candles: CandleSampler, path: Path
+) -> None:
     """Write the report of a run whose `round_trips.csv` has been written."""
-    run, book, summary = results.run, results.book, results.summary
-    context = _context(results, rebalances, attribution)
-    marks, held = (results.marks.times, results.marks.equity), (results.marks.times, results.held)
-    charts = sampled_charts(run, summary.instruments, results.prices, marks, held, MAX_POINTS)
-    interval_s, halts = charts[0].interval_s, defaultdict[str, list[Event]](list)
-    if book.has_portfolio:
-        changes = chain[Change | ActionApplied](results.bookings.read(Change), *results.trading.actions.values())
-        charts[0].weights = Holdings(book, changes, results.prices, marks).along(charts[0])
+    run, book, summary, marks = results.run, results.book, results.summary, results.marks
+    context, actions = _context(results, rebalances, attribution), results.trading.actions
+    measured = Measured(book, summary, results.prices, marks.times, marks.equity, results.held)
+    sheet = tear_sheet_of(measured, chain[Change | ActionApplied](results.bookings.read(Change), *actions.values()))
+    charts = sampled_charts(summary.instruments, candles, actions, (marks.times.item(0), marks.times.item(-1)))
+    halts = defaultdict[str, list[Event]](list)
     for event in run.events("risk-decisions", BreakerTripped) if summary.risk.breakers else ():
         halts[event.key].append(event)
     data = {
-        "book": {"name": book.name, "currency": book.currency, "cash": summary.start_equity},
-        "figures": figures_of(summary, marks),
+        "name": book.name,
+        "sheet": sheet,
         "charts": charts,
-        "halts": {key: markers_of(events, interval_s) for key, events in halts.items()},
+        "equity": sampled_equity(results.prices, (marks.times, marks.equity), (marks.times, results.held), MAX_POINTS),
+        "fills": _fills(results, charts[0].interval_s),
+        "halts": {key: markers_of(events, charts[0].interval_s) for key, events in halts.items()},
         "trades": run.root / TRIPS,
-        "unrealised": {trip.instrument: unrealised(results, trip) for trip in results.trading.open()},
         "evidence": _evidence(results),
         "calibrations": context["measured"],
     }
+    context["result"] = sheet.result
     _write("report", path, data, context, bundle("report.js").encode())
 
 
@@ -204,6 +203,15 @@ def _policy(*scripts: bytes) -> str:
     )
 
 
+def _fills(results: Results, interval_s: int) -> dict[str, list[tuple[int, float, float]]]:
+    """Return each instrument's first purchase and first sale in each candle: time in s, signed quantity and price."""
+    fills = defaultdict[str, dict[tuple[int, str], tuple[int, float, float]]](dict)
+    for fill in results.bookings:
+        if fill.side and (key := (candle_of(fill.observed_at, interval_s), fill.side)) not in fills[fill.instrument]:
+            fills[fill.instrument][key] = -(-fill.observed_at // NS_PER_S), float(fill.bought), float(fill.price)
+    return {name: list(own.values()) for name, own in fills.items()}
+
+
 def _evidence(results: Results) -> list[dict[str, object]]:
     """Return the events behind the first, the last and the largest round trips, as the API's `why` lists them."""
     run, trips = results.run, results.trading.explained()
@@ -226,8 +234,6 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
         "book": results.book,
         "start_ns": int(results.marks.times[0]),
         "end_ns": int(results.marks.times[-1]),
-        "headline": _headline(results),
-        "notes": _notes(results),
         "listed": LISTED,
         "refusals": results.decisions.refusals,
         "proposals": run.pick("proposals", {r.proposal for r in results.decisions.refusals}, TradeProposed),
@@ -268,71 +274,3 @@ def _in_words(ended: Mapping[str, int]) -> dict[str, int]:
     disagreed = ended.get("disagreement", 0)
     counts = {"the voters disagreed": disagreed, "too few voters took a side": sum(ended.values()) - disagreed}
     return {words: count for words, count in counts.items() if count}
-
-
-def _headline(results: Results) -> str:
-    """Return the headline: how long the book traded, and what the account owes, if anything."""
-    summary, marks = results.summary, results.marks
-    length = formats.span(int(marks.times[-1] - marks.times[0]))
-    if not summary.metrics["fills"]:
-        text = f"without a trade in {length}"
-    elif summary.stopped is None:
-        text = f"in {length}"
-    else:
-        traded = marks.times[-1] - marks.times[0] - summary.stopped.idle_days * NS_PER_DAY
-        text = f"in {formats.span(float(traded))}, then trading stopped"
-    owes = f"; the account owes {formats.number(-summary.end_equity)} {summary.currency}"
-    return text + (owes if summary.end_equity < 0 else "")
-
-
-def _notes(results: Results) -> list[str]:
-    """Return what a careful reader should know before quoting a figure."""
-    summary = results.summary
-    notes = [*summary.caveats, *summary.notes, *filter(None, [summary.decided_by]), *_certainty(results)]
-    if summary.open_trades:
-        still = "One round trip is" if summary.open_trades == 1 else f"{summary.open_trades} round trips are"
-        notes.append(f"{still} still open: counted in equity at the last price, but not in the measures of trades.")
-    notes.append(_costs(results))
-    return notes
-
-
-def _certainty(results: Results) -> Iterator[str]:
-    """Yield how far annual figures can be trusted."""
-    count, metrics = len(results.curve.daily), results.summary.metrics
-    ratio, error = metrics["sharpe"], metrics["sharpe_standard_error"]
-    if ratio is not None and error is not None:
-        low, high = ratio - CONFIDENT * error, ratio + CONFIDENT * error
-        interval = f"{formats.number(low)} to {formats.number(high)}"
-        meaning = "includes zero: luck alone could have made this result" if low < 0 < high else "excludes zero"
-        yield f"The Sharpe ratio's 95 % interval, {interval} from {count} daily returns, {meaning}."
-    if count < FEW_DAYS and not results.curve.is_stopped:
-        returns = "one daily return" if count == 1 else f"{count} daily returns"
-        yield f"With {returns}, annual figures say little."
-
-
-def _costs(results: Results) -> str:
-    """Return what the simulated exchange charged, and what the stops cost."""
-    venue, trading, currency = results.book.venue, results.trading, results.summary.currency
-    maker = f"{venue.maker_bps:g} bps maker fee" if trading.maker_fills else "no maker fills"
-    share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
-    text = (
-        f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.latency_ms} ms latency each way,"
-        f" {share}. Measured from the fills, slippage was {formats.number(trading.slippage.bps)} bps."
-    )
-    if others := [f"{name} {value:g}" for name in Fees.__struct_fields__[2:] if (value := getattr(venue, name))]:
-        text += f" Other costs: {', '.join(others)}."
-    if venue.fees:
-        text += " venue.fees sets other costs for some instruments."
-    if (pessimistic := results.summary.pessimistic_return_pct) is not None:
-        text += f" With pessimistic fills, the same trades return {formats.number(pessimistic)} %."
-    kinds, cost, slippage = trading.stop_fills, float(trading.stop_cost), float(trading.stop_slippage)
-    if not kinds:
-        return text
-    fills = "1 stop fill" if kinds.total() == 1 else f"{kinds.total():,} stop fills"
-    if kinds.keys() != {"stop"}:
-        fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
-    return (
-        f"{text} {fills} cost {formats.number(cost)} {currency} against the trigger:"
-        f" {formats.number(slippage)} slippage, and {formats.number(cost - slippage)} because the"
-        " price ran past it (see venue.stop_overrun_pct)."
-    )

@@ -15,7 +15,8 @@ import msgspec
 
 from quorum.agents.common.money import CONTEXT
 from quorum.display import formats
-from quorum.reports.pages.run_report import FEW_DAYS, templates, without_section
+from quorum.reports.measures.assumptions import FEW_DAYS
+from quorum.reports.pages.run_report import templates, without_section
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import DivergedError
 from quorum.storage.atomic_folder import NewFolder

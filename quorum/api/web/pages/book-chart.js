@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { go, refresh } from "../lib/route.js";
 import { alarm, card } from "../parts/basics.js";
-import { chosenOf, readTrades, tradeCard, tradeTables } from "../parts/trades.js";
+import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "../parts/trades.js";
 import { tradingChart, viewOf } from "../parts/trading-chart.js";
 import { moveTo } from "./book-slider.js";
 
@@ -67,6 +67,6 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
     }),
     trade: trade && tradeCard(trade, trades, book, chains.flatMap(({ causes, effects }) => [...causes, ...effects])),
     tables: () => // built last, so that they show what has been typed meanwhile
-      (listed.instead ? card("Trades", listed.instead) : tradeTables(trades, book, unrealised)),
+      (listed.instead ? card("Trades", listed.instead) : [tradesTable(trades, book), instrumentsTable(trades, book, unrealised)]),
   };
 }

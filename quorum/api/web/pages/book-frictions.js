@@ -9,8 +9,8 @@ import { may } from "../parts/frame.js";
 const TITLE = "From the idea to reality";
 const asked = new Map();
 
-export function frictionsCard(book, { last_seq, state }) {
-  const run = [book, last_seq, state.equity].join(); // another run may take over the id
+export function frictionsCard(book, { result }) {
+  const run = [book, result.period, result.outcome].join(); // another run may take over the id
   const { isRunning, found, error } = asked.get(run) ?? {};
   const ask = async () => {
     asked.set(run, { isRunning: true });

@@ -3,16 +3,14 @@
 import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust } from "../lib/route.js";
-import { button, caption, card, caveats, empty, heading, moneyBadge, name, part, prose, select } from "../parts/basics.js";
+import { adjust, url } from "../lib/route.js";
+import { button, card, caveats, empty, heading, moneyBadge, name, select } from "../parts/basics.js";
 import { eventList } from "../parts/events.js";
 import { moneyOf, server } from "../parts/frame.js";
 import {
   bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, lockNotes, statusBadge,
 } from "../parts/glance.js";
-import { resultCards, resultTiles } from "../parts/results.js";
 import { tradingCards } from "./book-chart.js";
-import { frictionsCard } from "./book-frictions.js";
 import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
 
@@ -24,11 +22,7 @@ export async function bookPage(route) {
   const { book, group = "decisions" } = route;
   if (!book) return heading("Timeline", "No book is running.");
   const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
-  // A run's moment is known in advance, so all that belongs to it is requested at once.
-  const [results, known] = await Promise.all([
-    !isLive(book) && recent(bookPath(book, "figures"), {}, Infinity),
-    read("state", { seq: isLive(book) ? route.seq : null }),
-  ]);
+  const known = await read("state", { seq: isLive(book) ? route.seq : null }); // of a run, always its end
   const { health, first_seq, last_seq, state: { instruments } } = known;
   const seq = Math.min(Math.max(route.seq || last_seq, first_seq), last_seq);
   const isPast = route.seq !== undefined && (health !== null || seq < last_seq);
@@ -49,34 +43,33 @@ export async function bookPage(route) {
   const isWatched = (held) => health && (Number(held.quantity) || state.orders.some(({ order }) => order.key === held.instrument));
   const listed = { ...state, instruments: state.instruments.filter((held) => isListed(held.instrument) || isWatched(held)) };
   const others = [...server.live, ...server.runs];
+  const summary = server.runs.find(({ id }) => id === book)?.summary;
+  const hasResult = Boolean(summary);
   return [
     heading([name(bookName(book)), badges], period,
       others.length > 1 && bookPicker("Book", bookChoices(others)),
       timeForm(moment),
+      hasResult && h("a.button", { href: url({ page: "result", book }) }, "Result and caveats"),
       health && haltButtons(book, health),
     ),
     health && healthAlarm(health),
-    caveats(moment.caveats, results?.caveats),
-    results && resultTiles(results),
-    results?.notes?.length > 0 && caption(prose(results.notes.join(" "))),
+    caveats(moment.caveats.filter((each) => !hasResult || !summary.caveats.includes(each))),
     h("div.moment.stack", { class: isPast && "past" },
       slider(moment, isPast),
-      !results && figures(book, state, isPast ? null : health),
+      !hasResult && figures(book, state, isPast ? null : health),
       haltNote(book, state),
       health && !isPast && lockNotes(book, health),
       h("div.workbench",
         chart,
         h("div.beside.stack", { tabindex: 0 }, trade || [
           isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
-          positionsCard(state, listed.instruments, health), results && figures(book, state, null),
+          positionsCard(state, listed.instruments, health), hasResult && figures(book, state, null),
           whyNotCard(whyNot || await readWhyNot(), state.instruments.length > 1), votesCard(listed), pendingCard(state),
         ]),
       ),
       tables(),
       h("div.part", logCard(entries, group, moment)),
     ),
-    results && frictionsCard(book, known),
-    results && part("results", [results], () => resultCards(results)),
   ];
 }
 

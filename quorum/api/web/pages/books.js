@@ -75,7 +75,7 @@ function columns(chosen) {
     const warnings = summary?.caveats ?? [];
     return [
       h("input", { ...box, disabled: !summary || summary.log === "none" }),
-      h("a.cut", { href: url({ page: "book", book: id }), title: label }, name(label)), " ",
+      h("a.cut", { href: url({ page: "result", book: id }), title: label }, name(label)), " ",
       summary ? summary.interrupted && badge("partial", "bad") : badge("incomplete", "bad"),
       warnings.length > 0 && h("span.badge.warn", { title: warnings.join("\n").replaceAll("`", "") },
         summary.stopped ? "stopped" : format.plural(warnings.length, "note")),

@@ -63,6 +63,7 @@ export function showFrame() {
   patch(document.querySelector("nav"),
     link({ page: "books" }, "Runs"),
     !server.live.length || server.has_workspace ? link({ page: "new" }, "New") : null,
+    server.runs.length > 0 && link({ page: "result", book: run }, "Result"),
     link({ page: "book", book }, "Timeline"),
     link({ page: "models", book }, "Models"),
     link({ page: "compare", book: run }, "Compare"),

@@ -71,7 +71,7 @@ function jobItem(job) {
     h("div.bar",
       h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status])),
       h("div.controls",
-        action === "replay" && result && h("a.button", { href: url({ page: "book", book: result }) }, "Open"),
+        action === "replay" && result && h("a.button", { href: url({ page: "result", book: result }) }, "Open"),
         isTrading && button("Watch", watch),
         status === "running" && button(isTrading ? "Stop" : "Cancel", cancel, { key: "cancel" }),
       ),

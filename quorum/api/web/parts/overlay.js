@@ -26,7 +26,7 @@ export async function overlayOf(ids) {
 
 export function equityCard(overlay, title, ...more) {
   const { ids } = overlay;
-  const link = (book, n) => h("a", { href: url({ page: "book", book }) }, `${letter(n)}: `, name(bookName(book)));
+  const link = (book, n) => h("a", { href: url({ page: "result", book }) }, `${letter(n)}: `, name(bookName(book)));
   const own = overlay.warnings.flatMap((sentences, n) => sentences.map((sentence) => [sentence, letter(n)]));
   const warnings = [...Map.groupBy(own, ([sentence]) => sentence)]
     .map(([sentence, runs]) => `${runs.map(([, run]) => run).join(", ")}: ${sentence}`);

@@ -36,23 +36,25 @@ export function readTrades(csv) {
 }
 
 export const chosenOf = (trades) => trades.find(({ id }) => id === Number(current().trade));
-const toChart = () => document.querySelector("[aria-label=Chart]").scrollIntoView({ block: "nearest" });
+const toChart = () => document.querySelector("[aria-label=Chart]")?.scrollIntoView({ block: "nearest" });
 
 /** Show a trade on the chart, with some bars before and after it. `end` is the book's last time. */
 function show({ id, instrument, opened, closed }, { bar_s, end }) {
   const margin = Math.max(BARS_AROUND * bar_s, ((closed ?? end) - opened) / 2);
   const [from, to] = [opened - margin, (closed ?? end) + margin].map(Math.round);
-  go({ trade: id, instrument, from, to, span: null, seq: null, "trades-page": null });
+  go({ page: "book", trade: id, instrument, from, to, span: null, seq: null, "trades-page": null });
 }
 
-/** Build the tables of trades and of instruments. `unrealised` maps instruments to their open results. */
-export function tradeTables(trades, book, unrealised) {
+/** Build the table of trades. */
+export function tradesTable(trades, book) {
   const { trade, only } = current();
-  return [
-    part("trades", [trades, book.end, trade, only, ...tableState("trades")], () => tradesCard(trades, book)),
-    part("instruments", [trades, book.cash, String(Object.values(unrealised)), ...tableState("instruments")],
-      () => instrumentsCard(trades, book, unrealised)),
-  ];
+  return part("trades", [trades, book.end, trade, only, ...tableState("trades")], () => tradesCard(trades, book));
+}
+
+/** Build the table of what each instrument has earned. `unrealised` maps instruments to their open results. */
+export function instrumentsTable(trades, book, unrealised) {
+  return part("instruments", [trades, book.cash, String(Object.values(unrealised)), ...tableState("instruments")],
+    () => instrumentsCard(trades, book, unrealised));
 }
 
 function tradesCard(trades, book) {
@@ -135,7 +137,6 @@ export function tradeCard(trade, trades, book, entries) {
   );
 }
 
-/** Build the table of what each instrument has earned. */
 function instrumentsCard(trades, { instruments, cash }, unrealised) {
   if (instruments.length < 2 || !trades.length) return null;
   const rows = [...Map.groupBy(trades, ({ instrument }) => instrument)].map(([id, own]) => {
@@ -144,7 +145,7 @@ function instrumentsCard(trades, { instruments, cash }, unrealised) {
   });
   const most = Math.max(...rows.map(({ pnl }) => Math.abs(pnl))) || 1;
   const onpick = ({ id }) => {
-    go({ instrument: id, trade: null });
+    go({ page: "book", instrument: id, trade: null });
     toChart();
   };
   const beam = (pnl) => h("i.beam", { class: pnl > 0 ? "up" : "down", ".style": `--share: ${pnl / most}` });

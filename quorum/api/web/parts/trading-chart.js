@@ -9,7 +9,7 @@ import { chart, indexAt, points } from "./chart.js";
 
 export const SPANS_S = new Map(Object.entries({ hour: 3600, day: 86400, week: 604800, month: 2592000, year: 31536000 }));
 const MAX_PATHS = 100; // more would cover the candles
-const LOG_FROM = 4; // ratio of the highest price to the lowest from which a linear scale hides the low ones
+export const LOG_FROM = 4; // ratio of the highest price to the lowest from which a linear scale hides the low ones
 const WEIGHT_STEPS = 150; // more than their pane has pixels, so a smaller change needs no box of its own
 const COLOURS = ["c6", "c3", "c4", "c5", "c1", "c7"];
 const NEWS = { layer: "news", shape: "diamond", colour: "past", offset: -7 };
@@ -48,9 +48,9 @@ export function viewOf({ from, to, span }, first, at, last) {
 }
 
 /** Build the card. `onpick(time, item)` receives the clicks that choose no trade. `period` is all that there is. */
-export function tradingChart({ data, view = data.view, period, instruments, trades, cursor, onpick, note }) {
+export function tradingChart({ data, period, instruments, trades, cursor, onpick, note }) {
   const { from, span = "all", hide = "", scale, trade } = current();
-  const { instrument, interval_s, candles, markers, boxes, lines, equity, crowded } = data;
+  const { instrument, interval_s, view, candles, markers, boxes, lines, equity, crowded } = data;
   const hidden = hide.split(".").filter(Boolean);
   const closes = candles.close.filter((_, i) => view[0] <= candles.time_s[i] && candles.time_s[i] < view[1]);
   const isLog = Math.min(...closes) > 0 && (scale ? scale === "log" : Math.max(...closes) > LOG_FROM * Math.min(...closes));
@@ -169,9 +169,12 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
   };
 }
 
+/** Return the colour of the `n`th weight. The sum of the smaller ones is grey. */
+export const weightColour = (name, n) => (name.includes("@") ? `c${n}` : "hold");
+
 /** Stack the long weights above zero, and the short ones below it. */
-function weightsPane({ weights: { time_s, held }, equity }) {
-  const colour = (n) => (held[n][0].includes("@") ? `c${n}` : "hold");
+export function weightsPane({ weights: { time_s, held }, equity }) {
+  const colour = (n) => weightColour(held[n][0], n);
   const [boxes, stacks] = [[], [0, 1].map(() => new Float64Array(time_s.length))];
   const step = Math.max(...held.map(([, weights]) => Math.max(...weights.map(Math.abs)))) / WEIGHT_STEPS;
   held.forEach(([text, weights], n) => {

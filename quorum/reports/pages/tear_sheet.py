@@ -1,0 +1,314 @@
+"""The result of a run as its reader sees it: figures, costs, the verdict on luck, caveats and assumptions.
+
+The terminal, `report.html` and the web UI all show what `result_of` returns, and add nothing of their own. None of it
+needs the run's market data, so the web UI can show it before it has read the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.display.formats import measured, moment, number, parse_iso, percent, span
+from quorum.reports.luck.choice import MAX_TRIALS, choice_of_run
+from quorum.reports.luck.verdict import Finding
+from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.curves import monthly_returns
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, PESSIMISTIC, SHOWN_METRICS, Metric
+from quorum.reports.measures.routine import most_important
+from quorum.reports.measures.trades import Change
+from quorum.reports.measures.trading_days import TradingDays
+from quorum.reports.pages.chart import Equity, Holdings, Weights, sampled_equity
+from quorum.reports.pages.compare import PARTIAL, Finished
+from quorum.reports.pages.results import Ended, Summary
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
+from quorum.storage.rundir import Prices, RunDir
+
+CURVE_POINTS = 1_400
+"""Maximum number of points of the equity curve: about one per pixel."""
+DOUBTFUL_SHARE, DOUBTFUL_PCT = 0.25, 1.0
+"""Pessimistic fills get a caveat if they take both this share of the return and this many percentage points."""
+LATER_TRIALS = "Trials are counted up to this run. `quorum explain RUN` also counts later ones, and shows the tests."
+
+
+class Tile(msgspec.Struct, frozen=True):
+    """A headline figure, formatted with its unit."""
+
+    label: str
+    value: str
+    detail: str
+
+
+class Measure(msgspec.Struct, frozen=True, kw_only=True):
+    """A metric of the book and of buy and hold, as numbers and formatted with their unit."""
+
+    name: str
+    label: str
+    meaning: str
+    """Its formula and its source."""
+    value: float | None
+    benchmark: float | None
+    book: str
+    held: str
+
+
+class Cost(msgspec.Struct, frozen=True):
+    """What a run paid for one thing, measured from its log."""
+
+    label: str
+    amount: float
+    """Negative if it was received."""
+    text: str
+    """The amount with its currency."""
+    detail: str
+
+
+class Luck(msgspec.Struct, frozen=True):
+    """The verdict on luck, allowing for the backtests on the same data that were made up to this one."""
+
+    finding: Finding
+    sentence: str
+    note: str
+    """Empty if the finding does not depend on the number of trials."""
+
+
+class Remarks(msgspec.Struct, frozen=True):
+    """What to know before quoting a figure. Text in backticks is a command or a setting."""
+
+    caveats: list[str]
+    """The few that matter most."""
+    other_caveats: list[str]
+    assumptions: list[str]
+
+
+class Result(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that is said about a completed run."""
+
+    period: str
+    outcome: str
+    """What became of the starting equity, and in how long."""
+    tiles: list[Tile]
+    costs: list[Cost]
+    luck: Luck
+    remarks: Remarks
+    performance: list[Measure]
+    trading: list[Measure]
+    drawdown: str
+    months: Sequence[tuple[int, int, float]]
+    """Year, month, and the change of equity as a share."""
+
+
+class TearSheet(msgspec.Struct, frozen=True, kw_only=True):
+    """A run's result with the data of its charts, as the web UI and the report draw it."""
+
+    result: Result
+    currency: str
+    cash: float
+    """Equity at the start."""
+    instruments: tuple[str, ...]
+    bar_s: int
+    """Length of the book's bars."""
+    end_s: int
+    """Time of the last equity mark, in seconds since 1970."""
+    interval_s: int
+    """Time between the points of `equity`."""
+    equity: Equity
+    weights: Weights | None
+    """Null unless the book is a portfolio."""
+    unrealised: dict[str, float]
+    """The result of each position that is still open, by instrument."""
+
+
+class Measured(NamedTuple):
+    """What a result is computed from. The curves have one value per equity mark."""
+
+    book: Book
+    summary: Summary
+    prices: Prices
+    times: Ints
+    equity: Floats
+    held: Floats
+    """The value of buy and hold."""
+
+    @classmethod
+    def read(cls, run: RunDir, book: Book, summary: Summary) -> Measured:
+        """Read the prices and the curves of a completed run. Raises ArchiveError if a file is damaged."""
+        return cls(book, summary, run.prices(), *run.curve("equity"), run.curve("buy_and_hold")[1])
+
+
+def read_tear_sheet(folder: Path) -> TearSheet:
+    """Return the tear sheet of the run in a folder. Raises ArchiveError if it has not completed, or is damaged."""
+    (_, book, summary), run = Finished.read(folder), RunDir(folder)
+    changes = chain[PositionChanged | ActionApplied](
+        run.events("portfolio", PositionChanged), run.events("orders", ActionApplied)
+    )
+    return tear_sheet_of(Measured.read(run, book, summary), changes)
+
+
+def tear_sheet_of(run: Measured, changes: Iterable[PositionChanged | Change | ActionApplied]) -> TearSheet:
+    """Return a run's result with its charts. The `changes` of its positions are read only for a portfolio."""
+    book, summary, marks = run.book, run.summary, (run.times, run.equity)
+    interval_s, equity = sampled_equity(run.prices, marks, (run.times, run.held), CURVE_POINTS)
+    return TearSheet(
+        result=result_of(run),
+        currency=summary.currency,
+        cash=summary.start_equity,
+        instruments=summary.instruments,
+        bar_s=book.features.bar_s,
+        end_s=int(run.times[-1] // NS_PER_S),
+        interval_s=interval_s,
+        equity=equity,
+        weights=Holdings(book, changes, run.prices, marks).along(equity, interval_s) if book.has_portfolio else None,
+        unrealised=summary.unrealised_pnl,
+    )
+
+
+def result_of(run: Measured) -> Result:
+    """Return the result of a completed run."""
+    summary, values = run.summary, run.summary.shown_metrics
+
+    def row(metric: Metric) -> Measure:
+        own, held = values.get(metric.name), summary.buy_and_hold.get(metric.name)
+        meaning = f"{metric.formula}. Source: {metric.source}." + (metric.null and f" No value when {metric.null}.")
+        currency = f" {summary.currency}" if metric.unit == "money" and own is not None else ""
+        texts = {"book": measured(own, metric.unit) + currency, "held": measured(held, metric.unit)}
+        return Measure(name=metric.name, label=metric.label, meaning=meaning, value=own, benchmark=held, **texts)
+
+    return Result(
+        period=_period(summary),
+        outcome=_outcome(summary, int(run.times[-1] - run.times[0])),
+        tiles=list(_tiles(summary)),
+        costs=list(costs_of(summary)),
+        luck=_luck(run),
+        remarks=remarks_of(summary),
+        performance=[row(each) for each in SHOWN_METRICS.values() if each not in ACTIVITY_METRICS],
+        trading=list(map(row, ACTIVITY_METRICS)),
+        drawdown=_drawdown(summary),
+        months=monthly_returns(run.times, run.equity),
+    )
+
+
+def _period(summary: Summary) -> str:
+    """Return the first and the last day of a run, with their times if it is shorter than a month."""
+    length = len("2024-01-31 12:00" if summary.days < 31 else "2024-01-31")  # noqa: PLR2004 - a month
+    return " to ".join(each[:length].replace("T", " ") for each in (summary.start, summary.end))
+
+
+def _outcome(summary: Summary, length_ns: int) -> str:
+    """Return what became of the starting equity, for how long the book traded, and what the account owes."""
+    if not summary.metrics["fills"]:
+        time = f"without a trade in {_length(length_ns)}"
+    elif summary.stopped is None:
+        time = f"in {_length(length_ns)}"
+    else:
+        time = f"in {_length(length_ns - summary.stopped.idle_days * NS_PER_DAY)}, then trading stopped"
+    owes = f"; the account owes {number(-summary.end_equity)} {summary.currency}" * (summary.end_equity < 0)
+    return f"{number(summary.start_equity)} became {number(summary.end_equity)} {summary.currency} {time}{owes}"
+
+
+def _length(ns: float) -> str:
+    years = ns / NS_PER_DAY / 365.25
+    return f"{years:.1f} years" if years > 1 else span(ns)
+
+
+def _tiles(summary: Summary) -> Iterator[Tile]:
+    own, held = summary.metrics, summary.buy_and_hold
+    cagr, error, won = own["cagr_pct"], own["sharpe_standard_error"], own["win_rate_pct"]
+    exposure = f"{measured(own['gross_exposure_pct'], '%')} invested"
+    yield Tile("Return", percent(own["total_return_pct"]), exposure if cagr is None else f"CAGR {percent(cagr)}")
+    if summary.pessimistic_return_pct is not None:
+        yield Tile("Pessimistic fills", percent(summary.pessimistic_return_pct), "same trades, worse prices")
+    yield Tile("Buy and hold", percent(held["total_return_pct"]), f"drawdown {measured(held['max_drawdown_pct'], '%')}")
+    yield Tile(
+        "Max drawdown", measured(own["max_drawdown_pct"], "%"), f"for {measured(own['max_drawdown_days'], 'days')}"
+    )
+    yield Tile("Sharpe ratio", number(own["sharpe"]), "" if error is None else f"± {number(error)} std. error")
+    count = f"{summary.open_trades:,} open" if won is None else f"{measured(won, '%')} won"
+    yield Tile("Trades", number(own["trades"], 0), count if cagr is None else f"{count}; {exposure}")
+
+
+def costs_of(summary: Ended) -> Iterator[Cost]:
+    """Yield what a run paid. Without a log, its fees and slippage are unknown."""
+
+    def cost(label: str, amount: float, detail: str = "") -> Cost:
+        return Cost(f"{label} paid", amount, f"{number(amount)} {summary.currency}", detail)
+
+    bill_usd, verdicts = sum(_model_bills(summary)), ""
+    if isinstance(summary, Summary):
+        own = summary.metrics
+        yield cost("Fees", own["fees_paid"] or 0.0, f"{number(own['fills'], 0)} fills")
+        yield cost("Slippage", own["slippage_paid"] or 0.0, measured(own["slippage_bps"] or 0.0, "bps"))
+        if overrun := round((own["stop_cost"] or 0.0) - (own["stop_slippage"] or 0.0), 2):
+            yield cost("Stop overrun", overrun, "the price had run past the trigger")
+        if models := (summary.models or {}).values():
+            failed = sum(sum(each.failed.values()) for each in models)
+            bill_usd = sum(each.cost_usd for each in models)
+            verdicts = f"{sum(each.verdicts for each in models):,} verdicts" + f", {failed:,} failed" * (failed > 0)
+    if futures := summary.derivatives:
+        yield cost("Funding", futures.funding_paid, f"{futures.funding_payments:,} payments")
+    for reason, amount in (summary.overnight or {}).items():
+        yield cost(reason.capitalize(), amount, "received" * (amount < 0))
+    if bill_usd or verdicts:
+        detail = "; ".join(filter(None, (verdicts, "not in the return" * (bill_usd > 0))))
+        yield Cost("Model cost in USD", bill_usd, number(bill_usd), detail)
+
+
+def _model_bills(summary: Ended) -> tuple[float, float]:
+    """Return what the models' answers cost in this run, and when they were recorded, in USD."""
+    covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
+    return sum(each.cost_usd for each in covered), sum(each.recorded_cost_usd for each in covered)
+
+
+def _luck(run: Measured) -> Luck:
+    trials, days = run.summary.timing.get("trials"), TradingDays.of(run.book, run.prices)
+    choice = choice_of_run(run.book, run.summary, days, run.times, run.equity, run.held)
+    verdict = choice.judged(min(trials, MAX_TRIALS) if isinstance(trials, int) else 1)  # a live session is one trial
+    return Luck(verdict.finding, verdict.sentence, LATER_TRIALS * (verdict.finding in ("skill", "luck")))
+
+
+def remarks_of(summary: Ended) -> Remarks:
+    """Return a run's caveats, the most important apart from the rest, and its assumptions."""
+    first, others = most_important([*[PARTIAL] * summary.interrupted, *_doubt(summary), *summary.caveats])
+    return Remarks(first, others, [each for each in (summary.decided_by, *summary.notes, *_facts(summary)) if each])
+
+
+def _doubt(summary: Ended) -> Iterator[str]:
+    """Yield a caveat if much of the return depends on prices that the bars leave in doubt."""
+    if (pessimistic := summary.pessimistic_return_pct) is not None:
+        total = 100 * (summary.end_equity / summary.start_equity - 1)
+        if total - pessimistic > max(DOUBTFUL_SHARE * abs(total), DOUBTFUL_PCT):
+            yield (
+                f"{PESSIMISTIC.label}, the return is {number(pessimistic)} % instead of {number(total)} %. The bars do"
+                " not show at what price these orders would have filled; repeat the backtest on shorter bars."
+            )
+
+
+def _facts(summary: Ended) -> Iterator[str]:
+    """Yield what else happened in a run that shaped its figures."""
+    if isinstance(summary, Summary):
+        yield from summary.assumptions
+        if trips := summary.risk.breakers:
+            yield f"Breakers that tripped: {', '.join(f'{rule} {count:,}' for rule, count in trips.items())}."
+    if (futures := summary.derivatives) and (futures.liquidations or futures.settlements):
+        yield f"Liquidations: {futures.liquidations:,}; settlements at expiry: {futures.settlements:,}."
+    if met := summary.corporate_actions:
+        received = f"{met.dividends:,}, worth {met.dividends_received:,.2f} {summary.currency}"
+        yield f"Dividends: {received}; splits: {met.splits:,}; delistings: {met.delistings:,}."
+    now, earlier = _model_bills(summary)
+    if now or earlier:
+        yield f"Models cost ${now:,.4f} in this run and ${earlier:,.4f} when recorded; returns are before these costs."
+
+
+def _drawdown(summary: Summary) -> str:
+    if not summary.max_drawdown:
+        return ""
+    peak, trough, end = (each and moment(parse_iso(each)) for each in msgspec.structs.astuple(summary.max_drawdown))
+    return f"Max drawdown: from {peak}, lowest at {trough}, {f'recovered at {end}' if end else 'not recovered'}."

@@ -133,6 +133,21 @@ def test_without_its_archive_a_run_shows_sampled_prices_and_says_so(run: Path, t
         assert abs(timeline.state_at(mark.seq).equity / mark.equity - 1) < 0.001
 
 
+def test_a_report_is_only_ever_a_download_and_never_a_link(run: Path, tmp_path: Path) -> None:
+    report, path = shutil.copytree(run, tmp_path / "runs/a") / "report.html", "/api/v1/books/run:a/report"
+    (tmp_path / "secret").write_text("secret")
+    with serving(tmp_path / "runs") as server:
+        answer = server.client().get(path)
+        assert answer.content == report.read_bytes()
+        assert answer.headers["content-disposition"].startswith("attachment")
+        assert answer.headers["content-security-policy"].startswith("sandbox;")
+        report.unlink()
+        assert server.client().get(path).status_code == 404
+        report.symlink_to(tmp_path / "secret")
+        answer = server.client().get(path)
+    assert (answer.status_code, str(tmp_path) in answer.text) == (400, False)
+
+
 def test_a_damaged_log_is_refused_without_naming_a_path(run: Path, tmp_path: Path) -> None:
     orders = shutil.copytree(run, tmp_path / "cut") / "log" / "orders.jsonl"
     orders.write_bytes(orders.read_bytes()[:-20])

@@ -8,6 +8,7 @@ import math
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import numpy as np
 import pytest
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.reports.candles import candle_of
 from quorum.reports.pages.chart import Chart, extremes
+from quorum.reports.pages.tear_sheet import read_tear_sheet
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -114,7 +116,11 @@ def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Pa
     assert 0.2 < min(held[SPLIT:]) < 0.29, "it drifts from what was wanted"
     assert held == pytest.approx([marked.get(each, 0) for each in weights.time_s], abs=1e-4)
     data = (folder / "weights/report.html").read_text().partition('id="data">')[2].partition("</script>")[0]
-    assert json.loads(data)["charts"][0]["weights"]["held"] == [[BTC, held]]
+    report, served = json.loads(data), chart_of(timeline, BTC, *timeline.priced, 500)
+    assert report["sheet"]["weights"]["held"] == [[BTC, held]]
+    assert report["sheet"] == json.loads(msgspec.json.encode(read_tear_sheet(folder / "weights")))
+    for name, column in msgspec.structs.asdict(served.candles).items():
+        assert report["charts"][0]["candles"][name] == pytest.approx(column, rel=1e-7), name
 
 
 def test_every_rule_of_the_library_is_drawn(folder: Path) -> None:

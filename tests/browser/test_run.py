@@ -44,8 +44,10 @@ def test_books_shows_and_finds_a_run(page: Page, run: Path) -> None:
     expect(page.get_by_label("Find")).to_have_value("eth/usd")
     page.get_by_label("Find").fill("btc")
     page.get_by_role("link", name="demo").click()
-    expect(tile(page, "Equity")).to_have_text(money(summary["end_equity"]))
+    expect(tile(page, "Return")).to_contain_text(money(abs(returns[0])))
     expect(page.get_by_role("heading", level=1)).to_be_focused()
+    page.get_by_role("link", name="Chart and trades").click()
+    expect(tile(page, "Equity")).to_have_text(money(summary["end_equity"]))
     expect(page.get_by_role("button", name="Kill")).to_have_count(0)
 
 
@@ -137,14 +139,16 @@ def test_a_click_on_the_chart_explains_a_marker_or_goes_to_that_time(page: Page,
 
 def test_the_report_shows_the_figures_trades_and_reasons_of_the_page(page: Page, run: Path) -> None:
     def shown() -> list[object]:
+        result = [card(page, name).text_content() for name in ("Costs", "Performance", "Trading")]
+        result.append(page.locator(".tiles").first.inner_text())
         press(page, "Trade 2")
         card(page, "Trade").get_by_text("What the models were shown").first.click()
-        cards = [card(page, name).text_content() for name in ("Trades", "Trade", "Performance", "Trading")]
+        cards = [card(page, name).text_content() for name in ("Trades", "Trade")]
         assert_accessible(page)
         assert not re.search(r"`|\.\d{9}|undefined|NaN", page.locator("main").inner_text())
-        return [page.locator(".tiles").first.inner_text(), *cards]
+        return [*result, *cards]
 
-    visit(page, "book")
+    visit(page, "result")
     served = shown()
     page.goto((run / "report.html").as_uri())
     assert shown() == served
@@ -249,7 +253,7 @@ def test_the_reference_sends_requests_with_the_browsers_login(tab: Page, server:
 
 
 def test_the_frictions_fall_from_the_idea_to_the_runs_return(page: Page, run: Path, complaints: list[str]) -> None:
-    visit(page, "book")
+    visit(page, "result")
     frictions = card(page, "From the idea to reality")
     complaints.append("429")
     page.route("**/frictions", lambda route: route.fulfill(status=429, json={"detail": "try again"}), times=1)

@@ -20,7 +20,6 @@ from quorum.reports.pages.figures import downsample
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.run_report import CompiledTemplates, script_json
 from quorum.schemas.events.decisions import ConsensusReached
-from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
 from tests.tiers import sized
@@ -189,7 +188,9 @@ def test_lists_rejections_breakers_texts_and_models(page: Page) -> None:
 
 
 def test_metrics_show_their_formulas(page: Page) -> None:
-    (text,) = (each["meaning"] for each in chart(page)["figures"]["performance"] if each["label"] == "Sharpe ratio")
+    (text,) = (
+        each["meaning"] for each in chart(page)["sheet"]["result"]["performance"] if each["label"] == "Sharpe ratio"
+    )
     assert "mean(x) / sd(x) · √P, where x is the daily return minus the cash rate" in text
     assert "No value when there are fewer than 5 daily returns or no variance, or trading stopped early." in text
 
@@ -197,8 +198,7 @@ def test_metrics_show_their_formulas(page: Page) -> None:
 def test_the_chart_agrees_with_the_summary(root: Path, page: Page) -> None:
     data, summary = chart(page), msgspec.json.decode((root / "summary.json").read_bytes())
     assert [each["instrument"] for each in data["charts"]] == [BTC, ETH]
-    assert data["charts"][1]["candles"]["close"][-1] == RunDir(root).prices()[ETH][1][-1]
-    curve = data["charts"][0]["equity"]
+    curve = data["sheet"]["equity"]
     assert curve["equity"][-1] == pytest.approx(summary["end_equity"])
     assert max(curve["deepest_pct"]) == pytest.approx(summary["metrics"]["max_drawdown_pct"], abs=1e-4)
     assert "drawdown breaker tripped at 11.2 %" in data["halts"]["fake"][0]["sentence"]
@@ -222,7 +222,8 @@ def test_a_run_without_trades_has_a_report(tmp_path: Path) -> None:
     run = FakeRun(tmp_path / "run", book_of(BTC))
     finish(run.write(), {})
     text = words(Page(run.root / "report.html"))
-    assert "0.00 % without a trade in" in text
+    assert "became 100,000.00 USD without a trade in" in text
+    assert "Return: 0.00 %" in text
     assert text.count("No trade was made: the run spans only 0 bars, but the slow average needs 50;") == 1
     assert "No model was asked." in text
     assert "With 0 daily returns, annual figures say little." in text

@@ -8,13 +8,13 @@ from pathlib import Path
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
-from tests.reports.luck.test_verdict import run
 
 import quorum as api
 from quorum.reports.luck.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
 from quorum.schemas.book.parse import parse_book
 from quorum.storage.trial_log import Trial, count_trials, record_trials, trial_log, trial_of
 from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.reports.luck.test_verdict import run
 
 BOOK, END = EXAMPLES / "btc.yaml", "2024-01-03"
 

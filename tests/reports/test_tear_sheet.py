@@ -1,0 +1,36 @@
+"""What a run's result says about luck, and which caveats it puts first."""
+
+from __future__ import annotations
+
+import json
+import math
+from pathlib import Path
+
+import pytest
+
+from quorum.reports.measures.routine import NO_CARRY, most_important
+from quorum.reports.pages.tear_sheet import read_tear_sheet
+from tests.cli.commands import quorum
+from tests.cli.markets import dates, import_bars, write_book
+
+
+def test_a_grave_caveat_is_never_folded_away_and_a_routine_one_always_is() -> None:
+    grave, plain = [f"Run {n}: its result is too good." for n in range(4)], ["One.", "Two.", "Three."]
+    assert most_important([*plain, *grave]) == (grave, plain)
+    assert most_important([*plain, grave[0]]) == ([grave[0], *plain[:2]], plain[2:])
+    assert most_important([NO_CARRY, plain[0]]) == (plain[:1], [NO_CARRY])
+
+
+@pytest.mark.slow
+def test_the_verdict_counts_the_trials_up_to_its_run_as_explain_did_then(tmp_path: Path) -> None:
+    closes = [round(100 + 5 * math.sin(n / 2) + 3 * math.sin(n * n), 2) for n in range(500)]
+    import_bars(tmp_path, "X/USD@x", dates("2022-01-01", 500), closes)
+    said = {}
+    for bars in (5, 6, 7):
+        book, run = write_book(tmp_path, ["X/USD@x"], "LONG if x < 0 else FLAT", f"x=roc({bars})"), tmp_path / f"{bars}"
+        printed = quorum("replay", book, "--out", run).out
+        said[run] = json.loads(quorum("explain", run, "--no-frictions", "--json").out)["luck"]["sentence"]
+        assert said[run] in printed
+    assert "with 2 trials" in said[tmp_path / "6"]
+    assert {run: read_tear_sheet(run).result.luck.sentence for run in said} == said
+    assert quorum("audit", tmp_path / "6").code == 0

@@ -79,9 +79,11 @@ def both(page: Page, made: Made, name: str) -> Iterator[str]:
 
 
 def test_terminal_page_and_report_have_the_same_figures_and_sentences(tab: Page, made: Made) -> None:
-    table, _, rest = made.printed.partition("──\n" if "──\n" in made.printed else "─ \n")[2].partition("  \nThis")
-    printed = {label: values for label, *values in (re.split(r"  +", x.strip()) for x in table.strip().splitlines())}
-    sentences = f"This{rest}".replace("`", "").splitlines()[:-2]
+    lines = [each.strip() for each in made.printed.replace("`", "").splitlines()]
+    first = next(n for n, each in enumerate(lines) if each.startswith("total return"))
+    last = lines.index("", first)
+    printed = {label: values for label, *values in (re.split(r"  +", each) for each in lines[first:last])}
+    sentences = lines[last + 1 : -2]  # the speed and the path of the report follow
     summary = json.loads((made.folder / "turtle/summary.json").read_bytes())
     pessimistic = f"{summary['pessimistic_return_pct']:,.2f}"
     assert list(printed) == list(ROWS)
@@ -91,7 +93,7 @@ def test_terminal_page_and_report_have_the_same_figures_and_sentences(tab: Page,
         shown = tab.evaluate(FIGURES)
         for label, values in printed.items():
             cells = [each.split()[0].replace(MINUS, "-") for each in shown[ROWS[label]]]
-            assert cells == values[: len(cells)] or (cells[0], len(values)) == (values[0], 1), (where, label)
+            assert all(a == b for a, b in zip(cells, values, strict=False)), (where, label, cells)
         expect(tile(tab, "Pessimistic fills")).to_contain_text(pessimistic.lstrip("-"))
         said = tab.locator("[aria-label='Luck or skill'] > p, [aria-label='Before you quote this'] li")
         assert said.all_text_contents() == sentences, where

@@ -64,8 +64,8 @@ def test_summary_and_report_explain_a_breaker_that_stays_tripped(tmp_path: Path)
         " only an operator can reset it. It was idle for the last 70 d of 100 d."
     )
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
-    assert f"<li><strong>{caveat}</strong></li>" in page
-    assert "then trading stopped; buy and hold" in page
+    assert f'"remarks":{{"caveats":["{caveat}"]' in page
+    assert "then trading stopped</p>" in page
 
 
 def test_a_stopped_run_is_measured_up_to_the_stop_and_not_annualized(tmp_path: Path) -> None:
@@ -218,8 +218,8 @@ def test_reports_negative_final_equity_first(tmp_path: Path) -> None:
     summary = finish(run.write(), {})
     assert summary.caveats[0].startswith("The account owes 200,000.00 USD: its equity ended below zero;")
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
-    assert "the account owes 200,000.00 USD; buy and hold" in page
-    assert f"<strong>{summary.caveats[0]}</strong>" in page
+    assert "the account owes 200,000.00 USD</p>" in page
+    assert f'"remarks":{{"caveats":["{summary.caveats[0]}"' in page
 
 
 def test_reports_money_borrowed_without_interest(tmp_path: Path) -> None:

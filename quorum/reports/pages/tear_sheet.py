@@ -250,7 +250,7 @@ def costs_of(summary: Ended) -> Iterator[Cost]:
             yield cost("Stop overrun", overrun, "the price had run past the trigger")
         if models := (summary.models or {}).values():
             failed = sum(sum(each.failed.values()) for each in models)
-            bill_usd = sum(each.cost_usd for each in models)
+            bill_usd = float(sum(each.cost_usd for each in models))
             verdicts = f"{sum(each.verdicts for each in models):,} verdicts" + f", {failed:,} failed" * (failed > 0)
     if futures := summary.derivatives:
         yield cost("Funding", futures.funding_paid, f"{futures.funding_payments:,} payments")
@@ -264,7 +264,7 @@ def costs_of(summary: Ended) -> Iterator[Cost]:
 def _model_bills(summary: Ended) -> tuple[float, float]:
     """Return what the models' answers cost in this run, and when they were recorded, in USD."""
     covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
-    return sum(each.cost_usd for each in covered), sum(each.recorded_cost_usd for each in covered)
+    return float(sum(x.cost_usd for x in covered)), float(sum(x.recorded_cost_usd for x in covered))
 
 
 def _luck(run: Measured) -> Luck:

@@ -5,22 +5,30 @@ Needs Chromium, a JDK and real data.
 
 from __future__ import annotations
 
+import os
 import subprocess
+import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
+import numpy as np
 from playwright.sync_api import Page, expect
 
 from benchmarks.chart import QUORUM
 from benchmarks.realdata import BARS, REAL_DATA
 from deploy.kafka.broker import Broker
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
+from tests.agents.builders import make_book
 from tests.api.serving import serving
 from tests.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn
 from tests.browser.live import BOOK, request_trade, tick, tweet
+from tests.embedded.rig import running
 from tests.integration.served import serving_live
 
 FOLDER = Path(__file__).parents[1] / "docs/img/ui"
@@ -66,6 +74,25 @@ def _of_a_live_book(page: Page, kafka: Kafka) -> None:
     _shoot(page, "phone")
 
 
+def _of_a_position(page: Page, folder: Path) -> None:
+    page.set_viewport_size({"width": DESKTOP["width"], "height": 800})
+    book = make_book(
+        name="btc", models=0, features={"bar_s": 1}, strategy={"rule": "external"}, risk={"manual_trades": True}
+    )
+    prices = 40_000 + np.random.default_rng(7).normal(0, 8, 120).cumsum().round()
+    began_at = time.time_ns() - len(prices) * NS_PER_S
+    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper")), running(book, began_at) as rig:
+        for n, price in enumerate(prices.tolist()):
+            if n == len(prices) // 2:
+                rig.command(TradeRequested, instrument=book.instruments[0].id, target="long", stop_price=39_500.0)
+            rig.trade(1, price)
+        with serving(event_log=rig.log) as server:
+            server.log_in(page)
+            visit(page, "book")
+            press(page, "Close position…")
+            _shoot(page, "close")
+
+
 def _of_real_data(page: Page, folder: Path) -> None:
     def shoot(out: Path, files: list[Path], instrument: str, rule: str, options: str) -> None:
         book, archive, run = (folder / f"{out.stem}{ending}" for ending in (".yaml", "-archive", ""))
@@ -96,6 +123,7 @@ def _main() -> None:
     with TemporaryDirectory() as folder, chromium() as browser:
         with new_page(browser) as page:
             _of_real_data(page, Path(folder))
+            _of_a_position(page, Path(folder))
         run = demo_run(Path(folder, "demo"), "--days", "31", "--fake-news")
         with serving(run) as server, new_page(browser) as page:
             server.log_in(page)

@@ -90,6 +90,27 @@ def test_arrows_stay_on_their_bars_whatever_was_drawn_before(tab: Page, toy: Ser
     assert_arrows(tab, 25, BARS)
 
 
+def test_a_timeframe_is_chosen_among_those_that_the_data_allow_and_kept_in_the_url(tab: Page, toy: Server) -> None:
+    toy.log_in(tab)
+    visit(tab, "book")
+    timeframe, chart = tab.get_by_label("Timeframe"), tab.locator("time-chart")
+    expect(timeframe.locator("option")).to_have_text(["Auto", "15m", "30m", "1h", "2h", "4h", "1D"])
+    timeframe.select_option("1h")
+    expect(tab).to_have_url(re.compile("timeframe=1h"))
+    tab.reload()
+    expect(timeframe).to_have_value("1h")
+    expect(chart).to_contain_text(f"{IDS[0]} · 1h")
+    wait_until_drawn(tab)
+    assert tab.evaluate(PATCHES, "long") == pytest.approx([(n + 0.5) / 72 for n in range(2, 72, 12)], abs=0.005)
+    press(tab, "Zoom in")
+    expect(tab).to_have_url(re.compile("timeframe=1h.*from="))
+    timeframe.select_option("Auto")
+    expect(chart).to_contain_text(f"{IDS[0]} · 15m")
+    visit(tab, "book", timeframe="1m")
+    expect(timeframe).to_have_value("")
+    expect(card(tab, "Chart")).to_contain_text("do not allow")
+
+
 def test_an_old_headline_stretches_neither_the_period_nor_the_coverage(tab: Page, toy: Server) -> None:
     toy.log_in(tab)
     visit(tab, "book")
@@ -172,6 +193,7 @@ def test_after_any_actions_the_chart_equals_a_fresh_load_of_its_url(tab: Page, t
         "drag": drag,
         "key": lambda: chart.press("ArrowRight"),
         "trade": lambda: press(tab, "Trade 4"),
+        "timeframe": lambda: tab.get_by_label("Timeframe").select_option("1h"),
         "layer": lambda: press(tab, "Indicators"),
         "scale": lambda: press(tab, "Log"),
         "slider": lambda: tab.get_by_role("slider").fill("400"),

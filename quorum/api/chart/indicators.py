@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import asyncio
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -18,8 +19,10 @@ from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import Graph
 from quorum.api.chart.labels import field_label, label_of, wrapped_label
+from quorum.api.chart.view import timeframe_of
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
+from quorum.reports.timeframes import Timeframe
 from quorum.reports.timeline.timeline import Timeline
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S
@@ -106,20 +109,22 @@ class Indicators:
                 splits = [(name, *each) for name in read for each in Shares.of(actions, name, 0).splits]
                 ended = [_delisting(each) for each in timeline.of(ActionApplied) if each.action == "delisting"]
                 if len(frame):
-                    await asyncio.to_thread(self._advance, without_splits(frame, splits), ended, first // NS_PER_S)
+                    bars, frame = timeframe_of(timeline, self.instrument, self._every_s), without_splits(frame, splits)
+                    await asyncio.to_thread(self._advance, frame, ended, bars, first // NS_PER_S)
             chart.notes += self._notes
             if chart.candles.time_s and self._table.shape[1] > 1:
                 self._add_to(chart)
 
-    def _advance(self, frame: Frame, delistings: list[ActionTaken], kept_from_s: int) -> None:
+    def _advance(self, frame: Frame, delistings: list[ActionTaken], timeframe: Timeframe, kept_from_s: int) -> None:
         playback, k = self._playback, self._names.index(self.instrument)
         bars = playback.play(self._pieces(frame), delistings)
-        rows = ((bar.time + self._every_s, *playback.values(bar)) for bar in bars if bar.instrument == k)
+        rows = ((bar.time, *playback.values(bar)) for bar in bars if bar.instrument == k)
         try:
             new = np.fromiter(rows, np.dtype((np.float64, len(self._table)))).T
         except Exception as error:  # noqa: BLE001 - whatever a user's indicator raises
             self._drawn, self._notes = {}, [f"The indicators failed: {described(error)}"]
             return
+        new[0] = timeframe.close_of(new[0].astype(np.int64))
         parts = self._table[:, :1], self._table[:, self._table[0] >= kept_from_s], new
         self._table = np.ascontiguousarray(np.hstack(parts))
 
@@ -132,18 +137,18 @@ class Indicators:
     def _add_to(self, chart: Chart) -> None:
         (ends, close, *columns), times, unit = self._table, np.array(chart.candles.time_s), chart.shares.unit
         before = int(ends.searchsorted(times[0], "right")) - 1
-        lasts = ends.searchsorted(times + chart.interval_s, "right") - 1
+        lasts = ends.searchsorted(chart.ends_s or times + chart.interval_s, "right") - 1
         for name, each in self._drawn.items():
             own, columns = columns[: len(each.fields)], columns[len(each.fields) :]
             if each.is_zone:
                 _add_zones(chart, name, each, *(x[before + 1 : lasts[-1] + 1] for x in (ends, *own)))
                 continue
             is_price = all(map(_may_be_price, each.fields.values())) and _is_near(own[0], close)
-            for field, values in zip(each.fields, own, strict=True):
+            for n, (field, values) in enumerate(zip(each.fields, own, strict=True)):
                 is_coarse = chart.interval_s > self._every_s and len(own) == 1 and not is_price
                 ranges = [extremes(pick, values, before, lasts).tolist() for pick in (np.fmin, np.fmax) if is_coarse]
                 shown = (values[lasts] / (unit if is_price else 1)).tolist()
-                label = f"{name if is_price else ''} {field_label(field)}".strip()
+                label = f"{name if is_price and not n else ''} {field_label(field)}".strip()
                 chart.lines.append(Line(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges))
 
 
@@ -175,7 +180,14 @@ def _add_zones(chart: Chart, name: str, drawn: Drawn, *columns: Floats) -> None:
     for lo, hi in runs:
         kind = "neutral" if "side" not in drawn.fields else "bullish" if key[lo] > 0 else "bearish"
         high, low = (float(each[hi] / chart.shares.unit) for each in (top, bottom))
-        chart.boxes.append(Box(kind, name, int(ends[lo]) - 1, int(ends[hi]) - 1, high, low))
+        chart.boxes.append(Box(kind, name, _time_in(chart, ends[lo]), _time_in(chart, ends[hi]), high, low))
+
+
+def _time_in(chart: Chart, end_s: float) -> int:
+    """Return a time that the chart places in the candle of the bar which ends at `end_s`."""
+    if not chart.ends_s:
+        return int(end_s) - 1
+    return chart.candles.time_s[bisect_left(chart.ends_s, end_s, hi=len(chart.ends_s) - 1)]
 
 
 def _is_near(values: Floats, close: Floats) -> bool:

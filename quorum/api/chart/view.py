@@ -10,11 +10,12 @@ import numpy as np
 
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.triggers import level_of
-from quorum.reports.candles import Candles, Shares, candle_of
+from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.pages.chart import HALTS, Box, Chart, Holdings, equity_of, interval_for, markers_of
+from quorum.reports.timeframes import Timeframe, timeframes_for
 from quorum.reports.timeline.market import Prices
 from quorum.reports.timeline.timeline import Timeline, log_order
-from quorum.schemas.base import MARKET, NS_PER_S, Event, text_keys_of
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, text_keys_of
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import ConsensusReached
@@ -32,25 +33,55 @@ _holdings = WeakKeyDictionary[Timeline, Holdings]()
 _FREQUENT: dict[str, tuple[type[Event], ...]] = {"votes": (ConsensusReached,), "news": (NewsPublished, TweetPosted)}
 
 
-def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: int, *, margins: bool = False) -> Chart:
+def timeframe_of(timeline: Timeline, instrument: str, length_s: int, *, by_date: bool = False) -> Timeframe:
+    """Return the candles of this length for one of a book's instruments."""
+    book, prices = timeline.book, timeline.market.get(instrument)
+    calendar = dict(zip((each.id for each in book.instruments), calendars(book), strict=True)).get(instrument)
+    return Timeframe(length_s, calendar, by_date=by_date or bool(prices and prices.shortest_bar_ns >= NS_PER_DAY))
+
+
+def chart_of(
+    timeline: Timeline,
+    instrument: str,
+    start: int,
+    end: int,
+    most: int,
+    *,
+    margins: bool = False,
+    interval_s: int = 0,
+    focus: int | None = None,
+) -> Chart:
     """Build an instrument's chart from `start` to `end`, in ns, with candles, events, orders and equity.
 
-    The candles are as short as possible without exceeding `most` in number. With `margins`, about as much data again is
-    added on each side, so that the user can drag the chart.
+    The candles are as short as possible without exceeding `most` in number, unless `interval_s` chooses their length.
+    If there are then more than `most`, those around the time `focus` are shown, by default the last. With `margins`,
+    about as much data again is added on each side, so that the user can drag the chart.
     """
     prices, bar_s = timeline.market.get(instrument) or Prices(instrument), timeline.book.features.bar_s
-    is_close = end - start < FEW_BARS * bar_s * NS_PER_S
-    interval_s = interval_for(end - start, most, (prices.shortest_bar_ns // NS_PER_S or 1) if is_close else bar_s)
+    shortest_s, notes = prices.shortest_bar_ns // NS_PER_S or 1, []
+    span_s = (timeline.priced[1] - timeline.priced[0]) // NS_PER_S
+    timeframes = [] if timeline.is_sampled else timeframes_for(shortest_s, bar_s, span_s)
+    if interval_s and interval_s not in timeframes:
+        interval_s, notes = 0, ["The data do not allow the chosen timeframe."]
+    is_chosen, is_close = bool(interval_s), end - start < FEW_BARS * bar_s * NS_PER_S
+    interval_s = interval_s or interval_for(end - start, most, shortest_s if is_close else bar_s)
+    timeframe, dated = (timeframe_of(timeline, instrument, interval_s, by_date=each) for each in (False, True))
+    # A view is in the times of candles. The newest price may belong to tomorrow's, as in a future's evening session.
+    first, last = dated.candle_of(start), dated.candle_of(end)
+    last = max(last, timeframe.candle_of(end)) if end >= timeline.priced[1] else last
+    if is_chosen and (fitting := _fitting(prices, timeframe, first, last, focus or end, most)):
+        (first, last), end = fitting, min(end, timeframe.end_of(fitting[1]) * NS_PER_S)
+        notes.append(f"{most:,} candles of this period are shown; drag the chart to see the others.")
     actions = timeline.of(ActionApplied)
-    shares = Shares.of(actions, instrument, end)
-    view = candle_of(start, interval_s), candle_of(end, interval_s) + interval_s
+    shares, view = Shares.of(actions, instrument, end), (first, dated.end_of(last))
+    start = timeframe.start_of(first) * NS_PER_S + 1
+    end = min(timeframe.end_of(last) * NS_PER_S, max(end, timeline.now))
     if margins and len(prices):  # counted in rows, so that they reach across a weekend
         lo, hi = prices.row_by(start), prices.row_by(end)
         rows = max(hi - lo, FEW_BARS)
         before, after = prices.times.take([lo - rows, hi + rows], mode="clip").tolist()
-        start, end = min(start, before), max(end, after)
-    start = candle_of(start, interval_s) * NS_PER_S + 1
-    candles = prices.candles(start, end, interval_s, shares)
+        start, end = min(start, timeframe.start_of(timeframe.candle_of(before)) * NS_PER_S + 1), max(end, after)
+    candles = prices.candles(start, end, timeframe, shares)
     lo, hi = np.searchsorted(candles.time_s, view).tolist()
     candles = Candles(*(column[max(0, lo - most) : hi + most] for column in msgspec.structs.astuple(candles)))
     first, last = timeline.seq_at(start), timeline.seq_at(end)
@@ -77,39 +108,59 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
         interval_s=interval_s,
         bar_s=bar_s,
         view=view,
+        timeframes=timeframes,
+        ends_s=[] if timeframe.is_regular else timeframe.end_of(np.array(candles.time_s, np.int64)).tolist(),
         shares=shares,
         candles=candles,
-        markers=markers_of(events, interval_s, view),
+        markers=markers_of(events, timeframe, view),
         boxes=[
-            *_levels(timeline, orders, interval_s, shares),
+            *_levels(timeline, orders, timeframe, shares),
             *_closures(timeline, instrument, start, end, interval_s),
         ],
         crowded=crowded,
-        equity=equity_of(candles.time_s, interval_s, (start, end), marks, timeline.buy_and_hold, capital),
+        notes=notes,
+        equity=equity_of(candles.time_s, timeframe, (start, end), marks, timeline.buy_and_hold, capital),
     )
     if timeline.book.has_portfolio and chart.equity:
-        if (holdings := _holdings.get(timeline)) is None:
-            curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
-            holdings = Holdings(timeline.book, [*timeline.of(PositionChanged), *actions], curves, marks)
-            if timeline.buy_and_hold:  # a completed run, which never changes
-                _holdings.setdefault(timeline, holdings).prepare()
-        chart.weights = holdings.along(chart.equity, interval_s)
+        chart.weights = _holdings_of(timeline, marks).along(chart.equity, timeframe)
     return chart
 
 
-def _levels(timeline: Timeline, orders: list[OrderRequested], interval_s: int, shares: Shares) -> Iterator[Box]:
+def _holdings_of(timeline: Timeline, marks: Curve) -> Holdings:
+    if (holdings := _holdings.get(timeline)) is None:
+        curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
+        holdings = Holdings(timeline.book, [*timeline.of(PositionChanged), *timeline.of(ActionApplied)], curves, marks)
+        if timeline.buy_and_hold:  # a completed run, which never changes
+            _holdings.setdefault(timeline, holdings).prepare()
+    return holdings
+
+
+def _fitting(
+    prices: Prices, timeframe: Timeframe, first: int, last: int, focus: int, most: int
+) -> tuple[int, int] | None:
+    """Return the first and the last of the `most` candles around `focus`; None unless there are more than that."""
+    if last - first < most * timeframe.length_s:
+        return None
+    lo, hi = (prices.row_by(each * NS_PER_S) + 1 for each in (timeframe.start_of(first), timeframe.end_of(last)))
+    times = timeframe.candle_of(prices.times[lo:hi])
+    times = times[np.diff(times, prepend=-1) > 0]
+    if len(times) <= most:
+        return None
+    end = min(max(int(times.searchsorted(timeframe.candle_of(focus))) + most // 2, most), len(times))
+    return times.item(end - most), times.item(end - 1)
+
+
+def _levels(timeline: Timeline, orders: list[OrderRequested], timeframe: Timeframe, shares: Shares) -> Iterator[Box]:
     ticks = {each.id: each.tick_size for each in timeline.book.instruments}
     for order in sorted(orders, key=log_order):
         entry = next(
             (each.price for each in timeline.answers_to(order.protects) if isinstance(each, OrderFilled)), None
         )
         if (level := level_of(order, entry, ticks.get(order.instrument))) is not None:
-            ends = (
-                candle_of(each.observed_at, interval_s) for each in timeline.answers_to(order.id) if ends_order(each)
-            )
+            ends = (timeframe.candle_of(each.observed_at) for each in timeline.answers_to(order.id) if ends_order(each))
             price = float(level) * float(shares.factor(order.observed_at))
             kind = order.role if order.role in ("stop", "target") else "limit"
-            yield Box(kind, order.id, candle_of(order.observed_at, interval_s), next(ends, None), price, price)
+            yield Box(kind, order.id, timeframe.candle_of(order.observed_at), next(ends, None), price, price)
 
 
 def _closures(timeline: Timeline, instrument: str, start: int, end: int, interval_s: int) -> Iterator[Box]:

@@ -23,6 +23,7 @@ from quorum.reports.pages.tear_sheet import TearSheet, read_tear_sheet
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, BookError, NotFoundError
+from quorum.schemas.fields import LATEST_NS
 from quorum.storage.rundir import REPORT, TRIPS, RunDir
 
 MAX_KEPT_RESULTS = 16
@@ -88,6 +89,15 @@ async def get_chart(
     start: Time = None,
     end: Time = None,
     candles: Annotated[int, Query(ge=10, le=5_000, description="About how many candles the span has at most.")] = 1_000,
+    interval_s: Annotated[
+        int, Query(ge=0, le=10**9, description="Length of a candle, one of the answer's `timeframes`. 0: automatic.")
+    ] = 0,
+    focus: Annotated[
+        int | None,
+        Query(
+            ge=0, le=LATEST_NS, description="If the span has too many such candles, show those around this time, in ns."
+        ),
+    ] = None,
     margins: Annotated[bool, Query(description="Add about as many on each side.")] = False,
     indicators: Annotated[
         bool, Query(description="Add the rule's indicators. The first time may take seconds.")
@@ -99,7 +109,8 @@ async def get_chart(
         raise NotFoundError(f"the book has no instrument {instrument[:80]!r}, only {', '.join(known)}")
     first, last, instrument = timeline.priced[0], timeline.now, instrument or known[0]
     end = last if end is None else min(max(end, first), last)
-    chart = chart_of(timeline, instrument, min(max(start or 0, first), end), end, candles, margins=margins)
+    start = min(max(start or 0, first), end)
+    chart = chart_of(timeline, instrument, start, end, candles, margins=margins, interval_s=interval_s, focus=focus)
     if indicators:
         kept = _indicators.setdefault(timeline, {})
         try:

@@ -20,6 +20,7 @@ from quorum.api.served_books import Sources
 from quorum.api.trading.account import DETAILS, account_of, order_of
 from quorum.api.trading.views import Account, Order
 from quorum.reports.candles import Candles, Shares
+from quorum.reports.timeframes import Timeframe
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import NotFoundError, QuorumError
@@ -86,7 +87,7 @@ async def get_candles(
         raise QuorumError(f"the interval must be a multiple of the book's bars, {prices.shortest_bar_ns // NS_PER_S} s")
     end = prices.times.item(-1)
     start = (end // interval_ns - limit) * interval_ns
-    candles = prices.candles(start, end, interval_s, Shares([], 1.0))
+    candles = prices.candles(start, end, Timeframe(interval_s), Shares([], 1.0))
     # A bar that was observed after `start` may belong to the interval before, of which it is only a part.
     first = max(len(candles.time_s) - limit, sum(each * NS_PER_S < start for each in candles.time_s))
     return Json(Candles(**{name: getattr(candles, name)[first:] for name in Candles.__struct_fields__}))

@@ -17,6 +17,7 @@ from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.trades import Change
+from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -106,7 +107,8 @@ class Weights(msgspec.Struct, frozen=True):
 class Chart(msgspec.Struct, kw_only=True):
     """The data of one instrument's chart.
 
-    Times are the starts of candles, in seconds since 1970. Prices are adjusted for splits up to the end of `view`.
+    Times are those of candles, in seconds since 1970: the start, or the first date of a day, week or month.
+    Prices are adjusted for splits up to the end of `view`.
     """
 
     instrument: str
@@ -114,7 +116,11 @@ class Chart(msgspec.Struct, kw_only=True):
     bar_s: int
     """Length of the book's bars."""
     view: tuple[int, int]
-    """Start and end of the span that was asked for."""
+    """Start and end of the span that is shown."""
+    timeframes: list[int] = []
+    """The values of `interval_s` that the data allow. A report has none."""
+    ends_s: list[int] = []
+    """When each candle ends, unless that is always `interval_s` after its time."""
     shares: Shares
     candles: Candles
     markers: list[Marker]
@@ -137,11 +143,11 @@ def interval_for(span_ns: int, most: int, bar_s: int) -> int:
     return next(lengths, -(-needed_s // bar_s) * bar_s)
 
 
-def markers_of(events: Iterable[Event], interval_s: int, view: tuple[float, float] = (0, np.inf)) -> list[Marker]:
+def markers_of(events: Iterable[Event], timeframe: Timeframe, view: tuple[float, float] = (0, np.inf)) -> list[Marker]:
     """Return a marker for each kind of event in each candle."""
     markers: dict[tuple[int, str], Marker] = {}
     for event in events:
-        time_s, kind, order = candle_of(event.observed_at, interval_s), type(event).__name__, ""
+        time_s, kind, order = timeframe.candle_of(event.observed_at), type(event).__name__, ""
         if isinstance(event, OrderFilled):
             kind, order = event.side, event.order
         elif isinstance(event, ActionApplied | ConsensusReached):
@@ -173,7 +179,7 @@ def extremes(pick: np.ufunc, values: Floats, before: int, lasts: Ints) -> Floats
 
 def equity_of(
     time_s: Sequence[int],
-    interval_s: int,
+    timeframe: Timeframe,
     span: tuple[int, int],
     marks: Curve,
     held: Curve | None,
@@ -186,14 +192,14 @@ def equity_of(
     that they do not count as drawdown.
     """
     times, equity = marks
-    grid = candle_of(times[(span[0] <= times) & (times <= span[1])], interval_s)
+    grid = timeframe.candle_of(times[(span[0] <= times) & (times <= span[1])])
     if time_s:
         grid = np.concatenate([grid[grid < time_s[0]], time_s, grid[grid > time_s[-1]]])
     if not len(grid):
         return Equity([], [], [], [], [])
     grid = grid[np.append(True, grid[1:] > grid[:-1])]
     earned = equity / capital
-    ends, peak = (grid + interval_s) * NS_PER_S, np.maximum.accumulate(earned)
+    ends, peak = timeframe.end_of(grid) * NS_PER_S, np.maximum.accumulate(earned)
     fall = 100.0 * np.divide(peak - earned, peak, out=np.zeros_like(peak), where=peak > 0.0)
     lasts = _rows_by(times, ends)
     deepest = extremes(np.maximum, fall, int(times.searchsorted(span[0])) - 1, lasts)
@@ -230,10 +236,10 @@ class Holdings:
         table = np.array([values[name] for name in sorted(values)]).reshape(len(values), len(marks))
         return sorted(values), table / np.where(equity == 0.0, np.inf, equity)
 
-    def along(self, equity: Equity, interval_s: int) -> Weights:
+    def along(self, equity: Equity, timeframe: Timeframe) -> Weights:
         """Return the portfolio's weights at the times of an equity curve. Small ones are summed as "Others"."""
         time_s = equity.time_s[:: -(1 + len(equity.time_s) // MAX_WEIGHTS)][::-1]
-        names, table = self._at(_rows_by(self._times, (np.array(time_s, np.int64) + interval_s) * NS_PER_S))
+        names, table = self._at(_rows_by(self._times, timeframe.end_of(np.array(time_s, np.int64)) * NS_PER_S))
         ranked = np.argsort(-np.abs(table).sum(axis=1), kind="stable")
         held, rest = [(names[n], table[n]) for n in sorted(ranked[:NAMED_WEIGHTS])], table[ranked[NAMED_WEIGHTS:]]
         held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
@@ -274,7 +280,7 @@ def sampled_equity(prices: Prices, marks: Curve, held: Curve, most: int) -> tupl
     gaps = np.sort(np.diff(times)) // NS_PER_S
     usual_s = max(each for each in INTERVALS_S if each <= max(gaps[len(gaps) // 2 :][:1].sum(), 1))
     interval_s = interval_for(span[1] - span[0], most, usual_s)
-    return interval_s, equity_of(candle_of(times, interval_s).tolist(), interval_s, span, marks, held)
+    return interval_s, equity_of(candle_of(times, interval_s).tolist(), Timeframe(interval_s), span, marks, held)
 
 
 def sampled_charts(
@@ -291,7 +297,7 @@ def sampled_charts(
             view=(candle_of(span[0], interval_s), candle_of(span[1], interval_s) + interval_s),
             shares=own,
             candles=candles,
-            markers=markers_of(actions.get(name, ()), interval_s),
+            markers=markers_of(actions.get(name, ()), Timeframe(interval_s)),
         )
         for name, own, candles in zip(names, shares, sampler.candles(interval_s, shares), strict=True)
     ]

@@ -41,6 +41,7 @@ from quorum.reports.pages.rollout import rollout_section
 from quorum.reports.pages.script_bundle import WEB, bundle
 from quorum.reports.pages.tear_sheet import Measured, tear_sheet_of
 from quorum.reports.pages.weights import Rebalances, weights_section
+from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, TradeProposed
@@ -82,7 +83,7 @@ def write_report(
         "charts": charts,
         "equity": sampled_equity(results.prices, (marks.times, marks.equity), (marks.times, results.held), MAX_POINTS),
         "fills": _fills(results, charts[0].interval_s),
-        "halts": {key: markers_of(events, charts[0].interval_s) for key, events in halts.items()},
+        "halts": {key: markers_of(events, Timeframe(charts[0].interval_s)) for key, events in halts.items()},
         "trades": run.root / TRIPS,
         "evidence": _evidence(results),
         "calibrations": context["measured"],

@@ -26,6 +26,7 @@ from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, Holdings, Weights, sampled_equity
 from quorum.reports.pages.compare import PARTIAL, Finished
 from quorum.reports.pages.results import Ended, Summary
+from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -166,7 +167,9 @@ def tear_sheet_of(run: Measured, changes: Iterable[PositionChanged | Change | Ac
         end_s=int(run.times[-1] // NS_PER_S),
         interval_s=interval_s,
         equity=equity,
-        weights=Holdings(book, changes, run.prices, marks).along(equity, interval_s) if book.has_portfolio else None,
+        weights=Holdings(book, changes, run.prices, marks).along(equity, Timeframe(interval_s))
+        if book.has_portfolio
+        else None,
         unrealised=summary.unrealised_pnl,
     )
 

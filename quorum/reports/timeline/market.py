@@ -11,7 +11,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
-from quorum.reports.candles import Candles, Shares, candle_of, joined
+from quorum.reports.candles import Candles, Shares, joined
+from quorum.reports.timeframes import Timeframe
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import Event
 
@@ -117,7 +118,7 @@ class Prices:
         rows = slice(self.row_at(seq) + 1, self._count)
         return self._ints[:, rows], self._floats[:PRICE, rows]
 
-    def candles(self, start: int, end: int, interval_s: int, shares: Shares) -> Candles:
+    def candles(self, start: int, end: int, timeframe: Timeframe, shares: Shares) -> Candles:
         """Return candles of the events observed from `start` to `end`.
 
         They are built from the shortest bars, and from the trades and quotes that follow the last of those.
@@ -134,8 +135,10 @@ class Prices:
             rows = np.append(rows, ticks[began[ticks].argsort(kind="stable")])
             volume = np.where(ints[KIND, rows] == TRADE, floats[TRADE_SIZE, rows], floats[VOLUME, rows])
             floats = np.vstack([np.where(is_bar[rows], floats[:VOLUME, rows], floats[PRICE, rows]), volume])
-            began = began[rows]
-        return joined(floats, candle_of(began + 1, interval_s), shares.factor(began))
+            began, is_bar = began[rows], is_bar[rows]
+        if (kept := timeframe.includes(began - is_bar * (self.shortest_bar_ns - 1), began + 1)) is not None:
+            floats, began = floats[:PRICE, kept], began[kept]
+        return joined(floats, timeframe.candle_of(began + 1), shares.factor(began))
 
 
 class Exposure(NamedTuple):

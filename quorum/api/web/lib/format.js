@@ -61,6 +61,12 @@ export function timeframe(seconds, inFull = false) {
   return inFull ? plural(seconds / size, noun) : seconds / size + letter;
 }
 
+/** Return the seconds of a timeframe such as "4h", or 0 for any other text. */
+export function secondsOf(text = "") {
+  const unit = TIMEFRAME_UNITS.find(([, letter]) => text.endsWith(letter));
+  return unit && /^\d+.$/.test(text) ? Math.min(parseInt(text) * unit[0], 1e9) : 0;
+}
+
 /** Turn `OrderFilled` or `flash_move` into "Order filled" or "Flash move". */
 export function words(name) {
   const lower = name.replace(/(?<=[a-z])(?=[A-Z])|_/g, " ").toLowerCase();

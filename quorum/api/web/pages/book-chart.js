@@ -6,12 +6,13 @@ import * as format from "../lib/format.js";
 import { go, refresh } from "../lib/route.js";
 import { alarm, card } from "../parts/basics.js";
 import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "../parts/trades.js";
-import { tradingChart, viewOf } from "../parts/trading-chart.js";
+import { endOf, tradingChart, viewOf } from "../parts/trading-chart.js";
 import { moveTo } from "./book-slider.js";
 
 const LIVE_MAX_AGE_MS = 2000;
 const PATIENCE_MS = 150;
 const CANDLES = 500;
+const MAX_CANDLES = 1500; // to which a chosen timeframe can be zoomed out
 const MAX_ORDERS = 4; // of a trade's entries, and of its exits, that are explained
 const started = new Map();
 
@@ -37,7 +38,6 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
     recent(bookPath(route.book, what), parameters, isLive(route.book) ? LIVE_MAX_AGE_MS : maxAgeMs);
   const [first, at, last] = [first_at, state.at, last_at].map((ns) => ns / format.NS_PER_S);
   const [start, end] = viewOf(route, first, at, last)?.map((seconds) => BigInt(seconds) * BigInt(format.NS_PER_S)) ?? [];
-  const wanted = { instrument: route.instrument, start: end && start + 1n, end, candles: CANDLES, margins: true };
   // The page of a live book has its kill switch, so it neither waits long for the trades nor fails with them.
   const hasTrades = !isLive(route.book) || await isReady(`trades ${route.book}`, () => read("round-trips"));
   const [listed, newest] = await Promise.all([
@@ -47,6 +47,13 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
   const trades = (listed.trades ??= readTrades(listed.csv ?? ""));
   const trade = chosenOf(trades);
   const orders = trade ? [...trade.entries.slice(0, MAX_ORDERS), ...trade.exits.slice(-MAX_ORDERS)] : [];
+  const interval_s = format.secondsOf(route.timeframe) || null;
+  const stride = (interval_s * CANDLES) / 4; // so the chart holds still between steps of the slider
+  const focus = interval_s && (trade?.opened ?? (isPast ? Math.round(at / stride) * stride : null));
+  const wanted = {
+    instrument: route.instrument, start: end && start + 1n, end, margins: true, interval_s,
+    candles: interval_s && route.from ? MAX_CANDLES : CANDLES, focus: focus && BigInt(Math.round(focus)) * BigInt(format.NS_PER_S),
+  };
   // The first indicators occupy the server for a second or so. The candles go before them.
   if (!started.has(`indicators ${route.book}`)) await read("chart", { ...wanted, indicators: false });
   const indicators = await isReady(`indicators ${route.book}`, () => read("chart", { ...wanted, indicators: true }));
@@ -63,7 +70,7 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
     chart: tradingChart({
       data, instruments, trades, period: [first, last], cursor: isPast ? at - 0.001 : null,
       note: !indicators && pending("Computing the indicators…"),
-      onpick: (time, item) => (item?.event ? go({ why: item.event, entry: item.seq }) : moveTo(time + data.interval_s, true)),
+      onpick: (time, item) => (item?.event ? go({ why: item.event, entry: item.seq }) : moveTo(endOf(data, time), true)),
     }),
     trade: trade && tradeCard(trade, trades, book, chains.flatMap(({ causes, effects }) => [...causes, ...effects])),
     tables: () => // built last, so that they show what has been typed meanwhile

@@ -49,8 +49,8 @@ const top = (...controls) =>
 
 function explanation(book, { causes, effects, prompts, missing }) {
   const { event } = causes[0];
-  const { span, instrument, group } = current();
-  const moment = url({ page: "book", book, seq: event.seq, span, instrument, group });
+  const { span, timeframe, instrument, group } = current();
+  const moment = url({ page: "book", book, seq: event.seq, span, timeframe, instrument, group });
   return [
     top(event.seq > 0 && h("a.button", { href: moment }, "Go to this moment")),
     caption("In ", name(bookName(book)), ", from the event back to what led to it."),

@@ -1,5 +1,6 @@
 // The chart of a book, on its page and in its report. quorum/reports/pages/chart.py describes the data.
-// The URL holds the `instrument`, the view (`from` and `to`, or `span`), the layers to `hide`, the `scale` and a `trade`.
+// The URL holds the `instrument`, the view (`from` and `to`, or `span`), the `timeframe`, the layers to `hide`, the
+// `scale` and a `trade`.
 
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
@@ -10,6 +11,8 @@ import { chart, indexAt, points } from "./chart.js";
 export const SPANS_S = new Map(Object.entries({ hour: 3600, day: 86400, week: 604800, month: 2592000, year: 31536000 }));
 const MAX_PATHS = 100; // more would cover the candles
 export const LOG_FROM = 4; // ratio of the highest price to the lowest from which a linear scale hides the low ones
+const FEW_CANDLES = 20; // a view with fewer is widened when its timeframe is chosen
+const MONTH_S = format.secondsOf("1M");
 const WEIGHT_STEPS = 150; // more than their pane has pixels, so a smaller change needs no box of its own
 const COLOURS = ["c6", "c3", "c4", "c5", "c1", "c7"];
 const NEWS = { layer: "news", shape: "diamond", colour: "past", offset: -7 };
@@ -47,6 +50,27 @@ export function viewOf({ from, to, span }, first, at, last) {
   return [Math.max(0, end - 4) * quarter, end * quarter];
 }
 
+/** Return the time of the candle in which a moment lies. A trading day may begin on the evening before its date. */
+function candleAt({ candles: { time_s }, ends_s }, time) {
+  return (ends_s.length && time >= time_s[0] && time_s[indexAt(ends_s, time - 0.001) + 1]) || time;
+}
+
+/** Return when the candle of this time ends. */
+export const endOf = ({ candles, ends_s, interval_s }, time) => ends_s[candles.time_s.indexOf(time)] ?? time + interval_s;
+
+/** Build the list of timeframes. The right edge of the view stays where it is. */
+function timeframeList({ timeframes, interval_s, view }) {
+  const { timeframe, from } = current();
+  const isChosen = timeframes.includes(format.secondsOf(timeframe));
+  function choose(chosen) {
+    const least = FEW_CANDLES * format.secondsOf(chosen);
+    const wider = from ? { from: Math.max(0, view[1] - 4 * least), to: view[1] } : { span: null };
+    adjust({ timeframe: chosen, ...(view[1] - view[0] < least && wider) });
+  }
+  const choices = [["", "Auto"], ...timeframes.map((each) => format.timeframe(each))];
+  return timeframes.length > 1 && select("Timeframe", choices, isChosen ? format.timeframe(interval_s) : "", choose);
+}
+
 /** Build the card. `onpick(time, item)` receives the clicks that choose no trade. `period` is all that there is. */
 export function tradingChart({ data, period, instruments, trades, cursor, onpick, note }) {
   const { from, span = "all", hide = "", scale, trade } = current();
@@ -64,6 +88,7 @@ export function tradingChart({ data, period, instruments, trades, cursor, onpick
     instruments.length > 1 && select("Instrument", instruments, instrument, (id) => adjust({ instrument: id, trade: null })),
     h("div.segments", { role: "group", "aria-label": "Period" }, [...spans, ["all"]].map(([to]) =>
       toggle(format.words(to), !from && to === span, { span: to, from: null, to: null }))),
+    timeframeList(data),
     h("div.segments",
       zoom("Zoom out", "-", "−"), zoom("Zoom in", "+", "+"), toggle("Log", isLog, { scale: isLog ? "linear" : "log" })),
   ];
@@ -85,7 +110,8 @@ export function tradingChart({ data, period, instruments, trades, cursor, onpick
     chart({
       label: `Chart of ${instrument}. Arrow keys move it, plus and minus zoom. The table of trades has its figures.`,
       data, variant: String([view, isLog, hide, trade, own.length]), plot: () => plot(data, shown),
-      view, step: interval_s, cursor, onpick: pick, onview: ([from, to]) => adjust({ from, to, span: null }),
+      view, step: interval_s === MONTH_S ? 28 * 86400 : interval_s, cursor: cursor && candleAt(data, cursor),
+      onpick: pick, onview: ([from, to]) => adjust({ from, to, span: null }),
     }),
     h("div.legend", { role: "group", "aria-label": "Layers" }, Object.entries(LAYERS).map(layer)),
     caption(
@@ -120,7 +146,8 @@ function plot(data, shown) {
   ].filter(Boolean);
 }
 
-function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, shown, overlays) {
+function pricePane(data, shown, overlays) {
+  const { instrument, interval_s, candles, markers, boxes, shares } = data;
   const { time_s, open, high, low, close, volume } = candles;
   const { view, isLog, shows, trades, chosen } = shown;
   const rowAt = (time) => Math.max(0, indexAt(time_s, time));
@@ -143,7 +170,7 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
   const paths = inView.filter(({ id }) => id === chosen || inView.length <= MAX_PATHS).flatMap((trade) => {
     const since = shares.splits.filter(([at]) => at / format.NS_PER_S < (trade.closed ?? Infinity));
     const factor = since.reduce((all, [, ratio]) => all * ratio, 1) / shares.unit;
-    const [from, to] = [trade.opened, trade.closed && (filledAt.get(trade.orders.at(-1)) ?? trade.closed)];
+    const [from, to] = [candleAt(data, trade.opened), trade.closed && (filledAt.get(trade.orders.at(-1)) ?? candleAt(data, trade.closed))];
     const isWhole = to && from >= time_s[0] && to < time_s.at(-1) + interval_s;
     const path = { top: trade.entry * factor, bottom: trade.exit * factor, colour: "ink", alpha: 0.7, isPath: true };
     return [trade.id === chosen && { colour: "book", alpha: 0.08 }, isWhole && path]
@@ -163,7 +190,7 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
     : [{ kind: "thin", colour: "price", name: "", points: points(time_s, close) }];
   if (volume.some(Boolean)) series.push({ kind: "volume", colour: "hold", points: points(time_s, volume) });
   return {
-    title: `${instrument} · ${format.duration(interval_s)}`, height: open.length ? 10 : 6, format: format.price, isLog, series,
+    title: `${instrument} · ${format.timeframe(interval_s)}`, height: open.length ? 10 : 6, format: format.price, isLog, series,
     read: open.length ? read : null, includes: picked && shows("stops") ? areas.filter(isPicked).map(({ top }) => top) : [],
     marks: marks.filter(({ layer }) => shows(layer)), boxes: [...paths, ...areas].filter(({ layer }) => shows(layer)),
   };

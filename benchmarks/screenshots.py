@@ -12,13 +12,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
-import numpy as np
 from playwright.sync_api import Page, expect
 
 from benchmarks.chart import QUORUM
 from benchmarks.realdata import BARS, REAL_DATA
 from deploy.kafka.broker import Broker
-from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
@@ -75,22 +73,17 @@ def _of_a_live_book(page: Page, kafka: Kafka) -> None:
 
 
 def _of_a_position(page: Page, folder: Path) -> None:
-    page.set_viewport_size({"width": DESKTOP["width"], "height": 800})
-    book = make_book(
-        name="btc", models=0, features={"bar_s": 1}, strategy={"rule": "external"}, risk={"manual_trades": True}
-    )
-    prices = 40_000 + np.random.default_rng(7).normal(0, 8, 120).cumsum().round()
-    began_at = time.time_ns() - len(prices) * NS_PER_S
-    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper")), running(book, began_at) as rig:
-        for n, price in enumerate(prices.tolist()):
-            if n == len(prices) // 2:
-                rig.command(TradeRequested, instrument=book.instruments[0].id, target="long", stop_price=39_500.0)
-            rig.trade(1, price)
+    book = make_book(name="btc", models=0, strategy={"rule": "external"}, risk={"manual_trades": True})
+    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper")), running(book, time.time_ns()) as rig:
+        rig.trade(1, 40_000.0)
+        rig.command(TradeRequested, instrument=book.instruments[0].id, target="long", stop_price=39_500.0)
+        rig.trade(2, 40_000.0)
+        rig.trade(1, 40_420.0)
         with serving(event_log=rig.log) as server:
             server.log_in(page)
             visit(page, "book")
             press(page, "Close position…")
-            _shoot(page, "close")
+            page.get_by_role("dialog").screenshot(path=FOLDER / "close.png")
 
 
 def _of_real_data(page: Page, folder: Path) -> None:

@@ -142,3 +142,12 @@ def test_daily_bars_allow_only_days_weeks_and_months(tmp_path: Path) -> None:
     hours, months = (chart_of(timeline, ID, *timeline.priced, 500, interval_s=each) for each in (HOUR_S, MONTH_S))
     assert (hours.timeframes, hours.interval_s, len(hours.notes)) == ([DAY_S, WEEK_S, MONTH_S], DAY_S, 1)
     assert months.candles.close == [100 + days.index(day) for day in ("2024-01-31", "2024-02-29", days[-1])]
+
+
+def test_each_monthly_bar_is_the_candle_of_its_month(tmp_path: Path) -> None:
+    months = [f"{2020 + n // 12}-{n % 12 + 1:02}-01" for n in range(40)]
+    import_bars(tmp_path, ID, months, range(100, 140))
+    summary_of(write_book(tmp_path, [ID], features={"bar_s": 31 * DAY_S}))
+    timeline = read_timeline(tmp_path / "run")
+    candles = chart_of(timeline, ID, *timeline.priced, 500).candles
+    assert [datetime.fromtimestamp(each, UTC).date().isoformat() for each in candles.time_s] == months

@@ -16,6 +16,7 @@ import numpy as np
 from quorum.agents import indicators as ta
 from quorum.agents.common.actions import without_splits
 from quorum.agents.common.frame import Floats, Frame
+from quorum.agents.common.periods import period_of_bars
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import Graph
 from quorum.api.chart.labels import field_label, label_of, wrapped_label
@@ -93,7 +94,7 @@ class Indicators:
         self._notes += [COLD] if self._drawn and timeline.began_warm else []
         columns = {f"{name} {key}": one for name, each in self._drawn.items() for key, one in each.fields.items()}
         self._playback = Playback(self.book, Parameters({"": ta.close} | columns, every_s))
-        self._every_s = every_s or bar_s
+        self._every_s = period_of_bars(every_s or bar_s)
         self._table = np.full((2 + len(columns), 1), np.nan)
         """By bar: its end in s, its close, and each series. The first column stands for the time before any bar."""
         self._table[0], self._seq, self._lock = -np.inf, 0, asyncio.Lock()

@@ -9,6 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.periods import period_of_bars
 from quorum.agents.common.triggers import level_of
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.pages.chart import HALTS, Box, Chart, Holdings, equity_of, interval_for, markers_of
@@ -57,8 +58,8 @@ def chart_of(
     If there are then more than `most`, those around the time `focus` are shown, by default the last. With `margins`,
     about as much data again is added on each side, so that the user can drag the chart.
     """
-    prices, bar_s = timeline.market.get(instrument) or Prices(instrument), timeline.book.features.bar_s
-    shortest_s, notes = prices.shortest_bar_ns // NS_PER_S or 1, []
+    prices, bar_s = timeline.market.get(instrument) or Prices(instrument), period_of_bars(timeline.book.features.bar_s)
+    shortest_s, notes = period_of_bars(prices.shortest_bar_ns // NS_PER_S) or 1, []
     span_s = (timeline.priced[1] - timeline.priced[0]) // NS_PER_S
     timeframes = [] if timeline.is_sampled else timeframes_for(shortest_s, bar_s, span_s)
     if interval_s and interval_s not in timeframes:

@@ -110,8 +110,8 @@ export function tradingChart({ data, period, instruments, trades, cursor, onpick
     chart({
       label: `Chart of ${instrument}. Arrow keys move it, plus and minus zoom. The table of trades has its figures.`,
       data, variant: String([view, isLog, hide, trade, own.length]), plot: () => plot(data, shown),
-      view, step: interval_s === MONTH_S ? 28 * 86400 : interval_s, cursor: cursor && candleAt(data, cursor),
-      onpick: pick, onview: ([from, to]) => adjust({ from, to, span: null }),
+      step: interval_s % MONTH_S ? interval_s : interval_s - 3 * 86400, // shorter than any month
+      view, cursor: cursor && candleAt(data, cursor), onpick: pick, onview: ([from, to]) => adjust({ from, to, span: null }),
     }),
     h("div.legend", { role: "group", "aria-label": "Layers" }, Object.entries(LAYERS).map(layer)),
     caption(

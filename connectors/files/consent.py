@@ -105,7 +105,11 @@ class Handover(NamedTuple):
 
     @classmethod
     def of_this_process(cls) -> Handover:
-        """Return this process's withheld keys, the code that it trusts, and the warnings that it has already shown."""
+        """Return what a child process inherits from this one.
+
+        That is the API keys that were removed from the environment to hide them from untrusted code, the code that is
+        trusted, and the files about which the user has already been warned.
+        """
         return cls(WITHHELD.copy(), _vouched.copy(), _reported.copy())
 
     def accept(self) -> None:

@@ -163,7 +163,7 @@ async def explain_event(
 async def explain_standstill(
     timeline: Opened, seq: Position, instrument: Annotated[str, Query(max_length=200, description="Default: all.")] = ""
 ) -> Json:
-    """Return what kept the book from opening a position after a journal entry, by instrument."""
+    """Return why the book was opening no position as of journal entry `seq`, and the trades it had recently missed."""
     return Json(why_not(timeline, seq, only=instrument))
 
 

@@ -88,8 +88,8 @@ def check(
     up to that point must not change. No voter is asked. A strategy file without a book is tested on three synthetic
     weeks of BTC and ETH.
 
-    The exit code is 1 if the strategy fails on the data, and 2 if the file cannot be loaded or needs too much time or
-    memory.
+    The exit code is 1 if the strategy fails a check, raises an error or is never called. It is 2 if the file cannot be
+    loaded, or needs too much time or memory.
 
     The file runs in a process without your environment variables, but that is not a sandbox: it can still open your
     files. Read someone else's strategy before you check it.

@@ -9,6 +9,9 @@ import msgspec
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import (
+    BookChangeRequested,
+    BookPaused,
+    BookResumed,
     Command,
     KillSwitchPulled,
     RulesProposed,
@@ -20,6 +23,15 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
 NOT_SENT = "the command was not sent"
+NAMES: dict[type[Command], str] = {
+    BookPaused: "pause",
+    BookResumed: "resume",
+    KillSwitchPulled: "kill",
+    BookChangeRequested: "change",
+    TradeRequested: "manual trade",
+    WriteOffRequested: "write-off",
+}
+"""What messages call a command. Any other is "the command"."""
 UNPROCESSED_KILL = (
     ". POSITIONS MAY STILL BE OPEN: until a desk processes the kill, only those with a stop or a target are closed, and"
     " only while their account's executor works; if it is urgent, close the rest at the venue"
@@ -87,8 +99,8 @@ class Outcome(msgspec.Struct, frozen=True):
 
     def sentence(self, event: Command, wait_s: float) -> str:
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
-        kind, book, after = type(event).__name__, event.key, f"after {wait_s:g} s"
-        entry = f"{kind} is journal entry {self.seq:,} of {book}"
+        kind, book, after = f"The {NAMES.get(type(event), 'command')}", event.key, f"after {wait_s:g} s"
+        entry = f"{kind} for {book} is recorded (journal entry {self.seq:,})"
         still_open = UNPROCESSED_KILL if isinstance(event, KillSwitchPulled) else ""
         match self.status:
             case "refused":
@@ -132,6 +144,6 @@ class Outcome(msgspec.Struct, frozen=True):
         if isinstance(event, RulesProposed):
             return "nothing changes until an operator agrees"
         if isinstance(event, TradeWithdrawn):
-            return "in effect; an entry may still fill until the venue has canceled it"
-        effect = self.decided or "in effect"
+            return "is in effect; an entry may still fill until the venue has canceled it"
+        effect = self.decided or "is in effect"
         return f"{effect} (request {event.id})" if isinstance(event, TradeRequested) else effect

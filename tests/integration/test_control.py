@@ -175,7 +175,7 @@ def test_rejects_a_command_for_an_unknown_book(kafka: Kafka) -> None:
     with sequencing(kafka):
         ended = patiently("control", "kill", nobody, "--yes")
     assert (ended.code, ended.out) == (2, "")
-    assert ended.err.startswith(f"quorum: KillSwitchPulled for {nobody} was refused: ")
+    assert ended.err.startswith(f"quorum: The kill for {nobody} was refused: ")
     assert f"there is no book {nobody}" in ended.err
     letters = quorum("ops", "letters")
     assert f"there is no book {nobody}" in letters.out

@@ -203,11 +203,27 @@ class CheckedLog:
 
 def difference(recorded: bytes, event: Event) -> DivergedError:
     """Return the audit's error for a logged line that differs from the recomputed event."""
-    cut = " without its line break" if recorded == encode(event) else ""
-    return DivergedError(
-        f"{FILE_OF[type(event)]}.jsonl differs at journal entry {event.seq}:"
-        f" recorded {shown(recorded) or 'nothing'}{cut}, rebuilt {shown(encode(event))}"
-    )
+    place, rebuilt = f"{FILE_OF[type(event)]}.jsonl differs at journal entry {event.seq}", encode(event)
+    if fields := _differing_fields(recorded, rebuilt):
+        old, new = map(shown, fields)
+        return DivergedError(f"{place}: in {type(event).__name__} {event.id}, recorded {old}, rebuilt {new}")
+    cut = " without its line break" if recorded == rebuilt else ""
+    return DivergedError(f"{place}: recorded {shown(recorded) or 'nothing'}{cut}, rebuilt {shown(rebuilt)}")
+
+
+def _differing_fields(*lines: bytes) -> list[bytes]:
+    """Return the fields in which two versions of one event differ, as a JSON object for each version.
+
+    The list is empty if the lines are different events, are not JSON objects, or differ only in their spelling.
+    """
+    try:
+        a, b = (msgspec.json.decode(line, type=dict[str, object]) for line in lines)
+    except (ValueError, RecursionError):
+        return []
+    names = [name for name in a | b if a.get(name) != b.get(name)]
+    if not names or {"type", "id"} & {*names}:
+        return []
+    return [msgspec.json.encode({name: each[name] for name in names if name in each}) for each in (a, b)]
 
 
 def shown(line: bytes, most: int = MAX_SHOWN) -> str:

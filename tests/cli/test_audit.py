@@ -35,6 +35,8 @@ def test_audit_proves_the_golden_session(copy: Path) -> None:
     ("file", "old", "new", "error"),
     [
         ("orders.jsonl", '"quantity":"', '"quantity":"9', r"orders\.jsonl differs at journal entry \d+"),
+        ("orders.jsonl", '"quantity":"', '"quantity":"9', r'.* \{"quantity":"9([\d.]+)"\}, .* \{"quantity":"\1"\}$'),
+        ("orders.jsonl", '"quantity":"', '"quantity":', r"orders\.jsonl differs at journal entry \d+"),
         ("journal.jsonl", '"action":"BUY"', '"action":"SELL"', r"journal\.jsonl differs at journal entry \d+"),
         ("signals.jsonl", '{"type"', '{ "type"', r"signals\.jsonl differs at journal entry \d+"),
     ],

@@ -24,7 +24,11 @@ validation:
 
 nav:
   - Home: index.md
-  - Tutorial: tutorials/first-backtest.md
+  - Tutorials:
+      - tutorials/notebook.md
+      - tutorials/ticker.md
+      - tutorials/paper.md
+      - tutorials/kafka.md
   - How-to guides:
       - guides/install.md
       - Backtest:

@@ -93,6 +93,21 @@ class User:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
 
+    def start_in_terminal(
+        self, line: str, folder: Path, variables: Mapping[str, str], terminal: int
+    ) -> subprocess.Popen[bytes]:
+        """Start a shell command in a process group of its own, on the pseudo-terminal with this file descriptor."""
+        return subprocess.Popen(
+            ["sh", "-c", line],
+            cwd=folder,
+            env={**self.variables, "TERM": "xterm", **variables},
+            stdin=terminal,
+            stdout=terminal,
+            stderr=terminal,
+            start_new_session=True,
+            **self._identity,
+        )
+
     def attempt(self, line: str, folder: Path, variables: Mapping[str, str] = {}) -> tuple[int, str]:
         """Run a shell command, and return its exit code and output."""
         with self.start(line, folder, variables) as process:

@@ -91,8 +91,11 @@ def _steps(page: Page, run: Path, rounds: int) -> Iterator[tuple[str, tuple[floa
         try:
             url = next(found[0] for line in server.stdout or () if (found := re.search(r"http://[\d.]+:\d+", line)))
             yield "the server listens", tuple(used())
-            page.goto(f"{url}/#/book")
+            page.goto(f"{url}/#/result")
             page.wait_for_selector("canvas", state="attached")
+            yield "the result", tuple(used())
+            page.goto(f"{url}/#/book")
+            page.wait_for_selector("time-chart.tall canvas", state="attached")
             yield "first chart", tuple(used())
             wait_until_drawn(page)
             yield "indicators", tuple(used())

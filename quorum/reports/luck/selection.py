@@ -12,7 +12,7 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats
 from quorum.reports.luck.sharpe import NORMAL
-from quorum.reports.measures.bootstrap import SAMPLES, Resamples
+from quorum.reports.measures.bootstrap import SAMPLES, Resamples, resampled_means
 
 NOISE = 1e-12
 """Returns that vary by less than this are rounding errors."""
@@ -45,7 +45,8 @@ def superior_predictive_ability(gains: Floats) -> float:
     rows = len(gains)
     observed, simulated = 0.0, np.zeros(SAMPLES)
     for columns in _varying(gains):
-        errors = _resampling(rows) @ columns
+        is_single = gains.shape[1] == 1
+        errors = resampled_means(columns[:, 0] - columns.mean())[:, None] if is_single else _resampling(rows) @ columns
         scale = errors.std(axis=0)
         t = columns.mean(axis=0) / scale
         kept = np.where(t < -sqrt(2 * log(log(rows))), t, 0)

@@ -7,6 +7,7 @@ drawing single days would destroy.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
 
@@ -34,15 +35,37 @@ def stationary_indices(rows: int, samples: int = SAMPLES, *, block: float | None
     return np.concatenate([*_batches(rows, samples, block, seed)])
 
 
-def _batches(rows: int, samples: int, block: float | None, seed: int) -> Iterator[Ints]:
-    random, place, length = np.random.default_rng(seed), np.arange(rows), block or rows ** (1 / 3)
+def _blocks(rows: int, samples: int, block: float | None, seed: int) -> Iterator[tuple[Ints, Ints, Ints]]:
+    """Yield the blocks of a few resamples at a time: where each begins in them, its first row, and its length."""
+    random, length = np.random.default_rng(seed), block or rows ** (1 / 3)
     shapes = [(min(SAMPLES_AT_ONCE, samples - done), rows) for done in range(0, samples, SAMPLES_AT_ONCE)]
     for is_start in [random.random(shape) * length < 1 for shape in shapes]:
         is_start[:, :1] = True
         starts = np.flatnonzero(is_start)
-        shifts = random.integers(rows, size=is_start.size)[starts] - starts % rows
-        shifted = place + shifts.repeat(np.diff(starts, append=is_start.size)).reshape(is_start.shape)
-        yield place.take(shifted, mode="wrap")
+        yield starts, random.integers(rows, size=is_start.size)[starts], np.diff(starts, append=is_start.size)
+
+
+def _batches(rows: int, samples: int, block: float | None, seed: int) -> Iterator[Ints]:
+    place = np.arange(rows)
+    for starts, firsts, lengths in _blocks(rows, samples, block, seed):
+        yield place.take(place + (firsts - starts % rows).repeat(lengths).reshape(-1, rows), mode="wrap")
+
+
+@lru_cache(maxsize=1)
+def _spans(rows: int) -> list[tuple[Ints, Ints, Ints]]:
+    """Return the default blocks in batches: their first rows, their ends, and each resample's first block."""
+    blocks = _blocks(rows, SAMPLES, None, 0)
+    return [(firsts, firsts + lengths, np.flatnonzero(starts % rows == 0)) for starts, firsts, lengths in blocks]
+
+
+def resampled_means(values: Floats) -> Floats:
+    """Return the mean of one series in each resample of `Resamples(len(values))`.
+
+    It adds up whole blocks, which takes a fraction of the time and the memory. Every replay calls it.
+    """
+    sums = np.append(0.0, np.tile(values, 2)).cumsum()  # a block may wrap around
+    parts = (np.add.reduceat(sums[ends] - sums[firsts], cuts) for firsts, ends, cuts in _spans(len(values)))
+    return np.concatenate([*parts]) / len(values)
 
 
 class Resamples:

@@ -7,7 +7,7 @@ import pytest
 
 from quorum.reports.luck import selection, sharpe
 from quorum.reports.luck.sharpe import Record
-from quorum.reports.measures.bootstrap import stationary_indices, sum_interval
+from quorum.reports.measures.bootstrap import resampled_means, stationary_indices, sum_interval
 
 NOISE = np.random.default_rng(1).standard_normal((400, 40))
 
@@ -67,3 +67,8 @@ def test_repeating_days_adds_little_certainty() -> None:
     assert np.ptp(sum_interval(once)) == pytest.approx(2 * 1.96 * sqrt(400), rel=0.2)
     assert np.ptp(sum_interval(repeated)) / 4 == pytest.approx(np.ptp(sum_interval(once)), rel=0.2)
     assert sharpe.independent_periods(repeated) < 400
+
+
+def test_the_means_of_whole_blocks_are_those_of_the_resampled_rows() -> None:
+    values = np.random.default_rng(0).standard_normal(61)
+    assert resampled_means(values) == pytest.approx(values[stationary_indices(61)].mean(axis=1), abs=1e-12)

@@ -8,6 +8,8 @@ from __future__ import annotations
 import os
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
@@ -87,8 +89,9 @@ def _of_a_position(page: Page, folder: Path) -> None:
 
 
 def _of_real_data(page: Page, folder: Path) -> None:
-    def shoot(out: Path, files: list[Path], instrument: str, rule: str, options: str) -> None:
-        book, archive, run = (folder / f"{out.stem}{ending}" for ending in (".yaml", "-archive", ""))
+    @contextmanager
+    def served(name: str, files: list[Path], instrument: str, rule: str, options: str) -> Iterator[None]:
+        book, archive, run = (folder / f"{name}{ending}" for ending in (".yaml", "-archive", ""))
         for command in (
             ("import", *files, "--instrument", instrument, "--into", archive),
             ("new", book, "--archive", archive, "--rule", rule),
@@ -97,19 +100,28 @@ def _of_real_data(page: Page, folder: Path) -> None:
             subprocess.run([*QUORUM, *map(str, command)], check=True, stdout=subprocess.DEVNULL)  # noqa: S603
         with serving(run) as server:
             server.log_in(page)
-            visit(page, "book")
-            page.locator(".workbench").screenshot(path=out)
+            yield
 
-    page.set_viewport_size({"width": DESKTOP["width"], "height": 1_250})
     lean, tickers = REAL_DATA / "lean/equity/usa", "aapl bac eem ibm iwm qqq spy uso".split()
     stocks = [file for ticker in tickers for file in sorted(lean.glob(f"[dfm]*/{ticker}.*"))]
     options = "--from=2012-01-01 --set=risk.max_exposure_pct=100"
-    shoot(FOLDER / "portfolio.png", stocks, "{symbol}/USD@us", "momentum_rotation", options)
+    with served("turtle", stocks[:3], "{symbol}/USD@us", "turtle", "--from=2016-01-01"):
+        for name, width, height in (("result", 1_440, 900), ("result-phone", 390, 844)):
+            page.set_viewport_size({"width": width, "height": height})
+            visit(page, "result")
+            _shoot(page, name)
+    page.set_viewport_size({"width": DESKTOP["width"], "height": 1_500})
+    with served("rotation", stocks, "{symbol}/USD@us", "momentum_rotation", options):
+        visit(page, "result")
+        _shoot(page, "portfolio")
+    page.set_viewport_size({"width": DESKTOP["width"], "height": 1_250})
     options = "--from=2017-01-04 --to=2017-01-07 --set=breakers.actions.daily_loss=close --set=mark_every_min=5"
     options += " --set=risk.order_pct=50 --set=risk.max_position_pct=50 --set=venue.max_volume_pct=10"
     options += " --set=breakers.max_daily_loss_pct=2 --set=breakers.flash_move_pct=5 --set=breakers.max_move_pct=10"
     minutes = [BARS / "bitfinex_btcusd_1m_2017.parquet"]
-    shoot(FOLDER.parent / "crash.png", minutes, "BTC/USD@bitfinex", "buy_and_hold", options)
+    with served("crash", minutes, "BTC/USD@bitfinex", "buy_and_hold", options):
+        visit(page, "book")
+        page.locator(".workbench").screenshot(path=FOLDER.parent / "crash.png")
 
 
 def _main() -> None:

@@ -35,6 +35,7 @@ from quorum.reports.pages.tables import (
     attributes,
     numbered_trades,
 )
+from quorum.reports.pages.tear_sheet import remarks_of
 from quorum.reports.pages.voter_earnings import Row
 from quorum.research.benchmark import Benchmarked, Growth, instrument_named, of_file, of_frame, of_instrument
 from quorum.research.books import Location
@@ -263,7 +264,8 @@ class Run(Displayed):
             chart: str | Html = Sketch(self._times, *(self._marks[x].to_numpy() for x in ("equity", "buy_and_hold")))
         except ArchiveError as error:  # the summary is still worth showing
             chart = str(error)
-        return title, *self.caveats, *summary.notes, chart, self.metrics
+        remarks = remarks_of(summary)
+        return title, *remarks.caveats, *remarks.other_caveats, *summary.notes, chart, self.metrics
 
     def _growth(self) -> Growth:
         return Growth.of(self.folder.name, self._days, self.returns["return"].to_numpy())

@@ -33,8 +33,8 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.storage.rundir import Prices, RunDir
 
-CURVE_POINTS = 1_400
-"""Maximum number of points of the equity curve: about one per pixel."""
+CURVE_POINTS = 2_000
+"""Maximum number of points of the equity curve: the days of five years."""
 DOUBTFUL_SHARE, DOUBTFUL_PCT = 0.25, 1.0
 """Pessimistic fills get a caveat if they take both this share of the return and this many percentage points."""
 LATER_TRIALS = "Trials are counted up to this run. `quorum explain RUN` also counts later ones, and shows the tests."

@@ -105,7 +105,7 @@ class _Parameter:
         else:
             paths = self._paths(kind, series, where, is_outer=is_outer)
         # What only wraps one series, such as `across` or `sign`, needs no step in a path.
-        is_outer = is_outer and not any(paths) and sum(isinstance(each, Series) for each in values) == 1
+        is_outer = is_outer and not any(paths) and len([x for x in values if isinstance(x, Series)]) == 1
         owner = None if isinstance(kind, str) or kind.name in OPERANDS else kind
 
         def changed(path: str, value: Any) -> Any:

@@ -10,6 +10,7 @@ from typing import Annotated
 import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
+from msgspec.structs import replace
 
 from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
@@ -19,6 +20,7 @@ from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 
 router = APIRouter(prefix="/api/v1", tags=["inbox"])
@@ -34,6 +36,8 @@ class Item(Entry, frozen=True, kw_only=True):
     book: str
     subject: Entry | None = None
     """The proposal that waits for confirmation, or the text that was flagged."""
+    request: TradeRequested | None = None
+    """For a manual trade: the request, with its stop and its take-profit."""
 
 
 class LessonItem(Item, frozen=True, kw_only=True):
@@ -97,7 +101,11 @@ async def get_inbox(
         state = timeline.state_at(timeline.last_seq)
         now = time.time_ns() if source.kind == "live" and state.status != "retired" else state.at
         for asked in (each for each in state.confirmations if each.expires_at > now):
-            inbox.trades.append(_item(source.id, asked, timeline.get(asked.proposal)))
+            item, request = (
+                _item(source.id, asked, timeline.get(asked.proposal)),
+                timeline.get(asked.request, ["control"]),
+            )
+            inbox.trades.append(replace(item, request=request) if isinstance(request, TradeRequested) else item)
         for flagged in [each for each in state.flagged if each.expires_at >= now][:MAX_ITEMS]:
             inbox.texts.append(_item(source.id, flagged, timeline.at(flagged.seq, flagged.cause)))
         inbox.lessons.extend(_lessons(source.id, timeline))

@@ -69,7 +69,7 @@ function trade(item) {
       ` for about ${format.fixed(event.notional)} `, live?.state.currency),
     event.closes && h("p", `This ${event.target === "flat" ? "" : "first "}closes the position of ${event.closes}.`),
     event.request && h("p", badge("manual", "warn"), " A person or a program asked for this trade, not the strategy."),
-    subject && facts(levels(subject.event)),
+    subject && facts(levels(item.request ?? subject.event)),
     subject && h("blockquote", subject.sentence), // a quote, because a program may have written the reason
     isNew && caveats("This trade arrived seconds ago. Check that it is the one that you mean."),
     live && healthAlarm(live.health),

@@ -73,7 +73,8 @@ class Timeframe:
 def _taken(values: Ints, starts: Ints, at: T) -> T:
     """Return the value of the period in which each time lies, given when the periods start."""
     found: Any = values.take(starts.searchsorted(at, "right") - 1, mode="clip")
-    return found if isinstance(at, np.ndarray) else found.item()  # type: ignore[no-any-return]
+    taken: T = found if found.ndim else found.item()
+    return taken
 
 
 def timeframes_for(bar_s: int, own_s: int, span_s: int) -> list[int]:

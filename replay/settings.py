@@ -49,6 +49,17 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         start_ns, end_ns = period_of(book, span)
         return cls(archive=place, start_ns=start_ns, end_ns=end_ns, verdicts=recorded, **rest)
 
+    def replayed(self) -> Replayed:
+        """Return the description of the inputs that is stored in the run's folder."""
+        return Replayed(
+            archive=str(self.archive),
+            start_ns=self.start_ns,
+            end_ns=self.end_ns,
+            verdicts="" if self.verdicts is None else str(self.verdicts),
+            verdicts_sha256="" if self.verdicts is None else log_sha256_of(Path(self.verdicts)),
+            cassette="" if self.cassette is None else str(self.cassette),
+        )
+
 
 class Settings(Sources, frozen=True, kw_only=True):
     """The options of one backtest: its input data, its output folder, and which log and report it writes."""
@@ -63,17 +74,6 @@ class Settings(Sources, frozen=True, kw_only=True):
     """Whether `verdicts` is the folder of the replay of which this is a what-if."""
     confirmed_usd: Decimal | None = None
     """The most that the user has agreed to pay for missing answers. With None, only the book's budget limits it."""
-
-    def replayed(self) -> Replayed:
-        """Return the description of the inputs that is stored in the run's folder."""
-        return Replayed(
-            archive=str(self.archive),
-            start_ns=self.start_ns,
-            end_ns=self.end_ns,
-            verdicts="" if self.verdicts is None else str(self.verdicts),
-            verdicts_sha256="" if self.verdicts is None else log_sha256_of(Path(self.verdicts)),
-            cassette="" if self.cassette is None else str(self.cassette),
-        )
 
     def check_replaceable(self, book: Book) -> None:
         """Raise ArchiveError if `out` holds a completed run of another book, other settings or other inputs."""

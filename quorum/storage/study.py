@@ -12,8 +12,17 @@ from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.swept_books import SWEPT
 
 STUDY = "study.json"
+_LUCK = "daily_returns.parquet", "chosen.json"
+_TABLES = "results.parquet", "row_returns.parquet", "finished.sqlite"
+STUDY_FILES = {
+    "sweep": (STUDY, "sweep.csv", "sweep.html", SWEPT, *_LUCK),
+    "experiment": (STUDY, "experiment.html", "experiment_summary.json", *_TABLES, *_LUCK),
+    "arena": (STUDY, "arena.html", "arena.json"),
+}
+"""The results that each kind of study writes into its folder. A cassette in that folder is not among them."""
 
 
 class StudyRow(msgspec.Struct, frozen=True):

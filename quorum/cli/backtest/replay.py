@@ -46,7 +46,8 @@ def replay(
     source: Annotated[
         str,
         typer.Argument(
-            metavar="BOOK.yaml|RUN|LAKE", help="A book to backtest, or a run or live session to repeat with a change."
+            metavar="BOOK.yaml|RUN|SWEEP|LAKE",
+            help="A book to backtest, a run or live session to repeat with a change, or a sweep with --row.",
         ),
     ],
     overrides: Overrides = None,
@@ -71,6 +72,9 @@ def replay(
     rule: Annotated[
         str | None, typer.Option(help="For a RUN: use this rule instead, by its name or as a .py file.")
     ] = None,
+    row: Annotated[
+        int | None, typer.Option(min=1, help="For a SWEEP: replay the row with this rank. The best row is 1.")
+    ] = None,
     name: LakeBook = "",
     yes: Yes = False,
 ) -> None:
@@ -86,12 +90,21 @@ def replay(
     only by the built-in voters. Given a LAKE with a live session, it backtests that session twice: with and without the
     change.
 
+    A sweep keeps no logs. Given the folder of a SWEEP and --row, the command replays that row as a full run, and checks
+    that it has the row's result. The verdict on luck does not count it as another attempt.
+
     Example: quorum replay btc.yaml --from 2024-01-02 --set risk.order_pct=5
 
     Example: quorum replay runs/btc --set venue.taker_bps=10 --without textblob
+
+    Example: quorum replay runs/btc-sweep --row 1
     """
     from quorum.connectors.store.protocol import S3_PREFIX
 
+    if row:
+        refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "without", "added", "rule", "name")
+        _replay_row(Path(source), row, archive, out, as_json, force=force)
+        return
     if (book := Path(source)).is_dir() or source.startswith(S3_PREFIX):
         from quorum.cli.backtest.whatif import open_original, what_if
 
@@ -121,6 +134,23 @@ def replay(
 
         settings = replace(settings, confirmed_usd=confirm_recording(read, settings, own, yes=yes))
     {"local": run_replay, "kafka": _rehearse}[engine](read, settings, as_json)
+
+
+def _replay_row(sweep: Path, rank: int, archive: str | None, out: Path | None, as_json: bool, *, force: bool) -> None:
+    """Replay a row of a sweep, by default into a folder beside the sweep's. Raises DivergedError if it differs."""
+    with gc_paused(is_lasting=True):
+        from quorum.cli.backtest.replay_summary import run_replay
+        from quorum.connectors.store.protocol import place_of
+        from quorum.replay.difference.sweep_row import RowReplay
+        from quorum.storage.book.files import require_checked
+
+    folder = out or sweep.parent / f"{sweep.name}-row-{rank}"
+    row = RowReplay.of(sweep, rank, folder, place_of(archive) if archive else None)
+    require_checked(row.book, sweep)
+    if out and not force:
+        row.settings.check_replaceable(row.book)
+    run_replay(row.book, row.settings, as_json)
+    row.check_reproduced()
 
 
 def _check_engine(engine: str, settings: Settings) -> None:

@@ -61,7 +61,7 @@ def sweep(
 
     Given a book, the command backtests every combination of the values in --vary. Each row of the result equals `quorum
     replay` with those settings. A question to a model that occurs in several rows is asked only once. Ctrl-C keeps the
-    finished rows.
+    finished rows. `quorum replay FOLDER --row 1` turns the best row into a full run, with a log and a report.
 
     A matrix is a YAML file that describes a larger experiment (docs/guides/experiments.md). It can also vary books,
     models, periods, seeds and samples, and its `validation` tests the best settings out of sample. Repeat the command

@@ -112,7 +112,13 @@ def sweep(
     BookError and ArchiveError are raised early. Closing the generator cancels the remaining runs. At the end, the best
     results of the compiled fast path are repeated with the full engine, and QuorumError is raised if they differ.
     """
-    books = [book_with(data, setting, build) for setting in settings]
+    yield from sweep_books([book_with(data, setting, build) for setting in settings], settings, sources, workers)
+
+
+def sweep_books(
+    books: Sequence[Book], settings: Sequence[Setting], sources: Sources, workers: int
+) -> Generator[Outcome, None, None]:
+    """Do what `sweep` does, given the book of each setting."""
     if any("archive" in setting for setting in settings):
         raise BookError("a sweep cannot vary the archive, because all runs share the same market data")
     if any(archive_settings(book) != archive_settings(books[0]) for book in books):

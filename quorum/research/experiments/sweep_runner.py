@@ -15,18 +15,18 @@ from msgspec.structs import replace
 from quorum.display.console import fetch_progress
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
-from quorum.reports.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
+from quorum.reports.luck.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.luck.verdict import LIMITS, Verdict, explained
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, figure, outcome_columns
 from quorum.reports.pages.tables import write_csv
-from quorum.research.experiments.sweep import ask_models
-from quorum.research.experiments.sweep import sweep as outcomes_of
+from quorum.research.experiments.sweep import ask_models, book_with, sweep_books
 from quorum.schemas.book.book import Book
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.book.files import build_book
-from quorum.storage.study import STUDY, Study, StudyRow
+from quorum.storage.study import STUDY_FILES, Study, StudyRow
+from quorum.storage.swept_books import SweptBooks
 from quorum.storage.trial_log import record_trials
 
 TABLE, PAGE = "sweep.csv", "sweep.html"
@@ -53,7 +53,8 @@ def run_sweep(
         with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked:
             of_models = ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
     outcomes: list[Outcome] = []
-    running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
+    books = [book_with(data, setting, build) for setting in settings]
+    running = sweep_books(books, settings, sources, min(workers, len(settings)))
     with closing(running), suppress(KeyboardInterrupt), fetch_progress("settings", len(settings)) as advance:
         for outcome in running:
             outcomes.append(outcome)
@@ -63,13 +64,16 @@ def run_sweep(
     choice = choice_of_sweep(book, outcomes)
     verdict = choice.verdict() if choice else NO_RESULT
     verdict = replace(verdict, caveats=(*verdict.caveats, *of_models))
-    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN, STUDY)) as new:
+    with NewFolder(folder, STUDY_FILES["sweep"]) as new:
         write_choice(choice, new.path)
         write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
         write_sweep_page(book, outcomes, verdict, new.path / PAGE)
         rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
         caveats = [*verdict.caveats, *sweep_caveats(outcomes)]
         Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows))).write(new.path)
+        book_of = dict(zip(map(id, outcomes), books, strict=False))  # Ctrl-C leaves fewer outcomes
+        results = [(book_of[id(each)], each.fills, each.end_equity, each.failure) for each in rows]
+        SweptBooks.of(sources.replayed(), results).write(new.path)
         new.publish()
     return outcomes, verdict
 

@@ -1,0 +1,60 @@
+"""Prepares the replay of one row of a sweep, and checks that it gave the row's result.
+
+A sweep's folder may come from anyone, so it is treated like a run in a what-if: its code must be trusted, the buckets
+that it names are never contacted, and no outside model is asked.
+"""
+
+from __future__ import annotations
+
+from math import isclose
+from pathlib import Path
+from typing import NamedTuple
+
+from quorum.replay.difference.changes import Change, changed_book
+from quorum.replay.settings import Settings
+from quorum.reports.pages.compare import Finished
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError, DivergedError
+from quorum.storage.replay_inputs import local_places
+from quorum.storage.swept_books import SweptBooks, SweptRow
+
+
+class RowReplay(NamedTuple):
+    """The book and the inputs that repeat a row of a sweep, and what the sweep has recorded about that row."""
+
+    book: Book
+    settings: Settings
+    row: SweptRow
+
+    @classmethod
+    def of(cls, sweep: Path, rank: int, out: Path, archive: Path | str | None = None) -> RowReplay:
+        """Read row `rank` of the sweep in a folder; 1 is the best. `archive` replaces the sweep's own.
+
+        Raises QuorumError if there is no such row, if it has failed, or if its data or its code cannot be used.
+        """
+        swept = SweptBooks.read(sweep)
+        book, row, inputs = swept.book(rank), swept.rows[rank - 1], swept.inputs
+        if row.failure:
+            raise ArchiveError(f"{sweep}: row {rank} has no result, because it failed: {row.failure}")
+        own, verdicts, cassette = (
+            next(iter(local_places(each, sweep)), None) for each in (inputs.archive, inputs.verdicts, inputs.cassette)
+        )
+        if not (archive := archive or own):
+            advice = f"name it with `quorum replay SWEEP --row {rank} --archive PLACE`"
+            raise ArchiveError(f"{sweep}: its archive has moved, or is in a bucket; {advice}")
+        span = {"start_ns": inputs.start_ns, "end_ns": inputs.end_ns}
+        settings = Settings(archive=archive, verdicts=verdicts, cassette=cassette, out=out, **span)
+        return cls(changed_book(book, Change()), settings, row)
+
+    def is_reproduced_by(self, run: Finished) -> bool:
+        """Return whether a run has this row's book, number of fills and end equity."""
+        is_equal = isclose(run.summary.end_equity, self.row.end_equity, rel_tol=1e-12)
+        return run.book == self.book and run.summary.metrics.get("fills") == self.row.fills and is_equal
+
+    def check_reproduced(self) -> None:
+        """Raise DivergedError unless the finished replay has the row's result."""
+        if not self.is_reproduced_by(run := Finished.read(self.settings.out)):
+            raise DivergedError(
+                f"the replay ends with an equity of {run.summary.end_equity:,.2f}, but the sweep's row with"
+                f" {self.row.end_equity:,.2f}; its data, its answers or Quorum have changed, so run the sweep again"
+            )

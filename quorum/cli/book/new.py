@@ -32,7 +32,12 @@ def new(
     model: Annotated[
         list[str] | None, typer.Option(help=f"With --ticker: a model that votes. Repeatable. {MODEL_FORMS}")
     ] = None,
-    start: Annotated[str, typer.Option("--from", help="With --ticker: first day. Default: 90 days before --to.")] = "",
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from", help="With --ticker: first day. Default: 90 days before --to, or five years without --model."
+        ),
+    ] = "",
     end: Annotated[str, typer.Option("--to", help="With --ticker: the day after the last day. Default: today.")] = "",
     news: Annotated[
         list[str] | None,
@@ -87,8 +92,11 @@ def new(
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
-    With --ticker, the command downloads daily prices, news and financial statements into archives/BOOK, and writes a
-    book in which the models' vote decides. No model is called yet. See docs/guides/ticker.md.
+    With --ticker and --model, the command downloads daily prices, news and financial statements into archives/BOOK, and
+    writes a book in which the models' vote decides. No model is called yet. Without --model, it downloads only prices,
+    and fits a starter book to them. See docs/guides/ticker.md.
+
+    Example: quorum new nvda.yaml --ticker NVDA --rule sma_cross
 
     Example: quorum new nvda.yaml --ticker NVDA --from 2025-01-01 --model anthropic:claude-haiku-4-5
 
@@ -129,13 +137,19 @@ def new(
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:
-        refuse_options(ctx, "--ticker", "instrument", "mode", "rule", "archive", "full", "like", "overrides")
+        refuse_options(ctx, "--ticker", "instrument", "archive", "like")
         with _naming_the_tickers_extras():
-            from quorum.cli.book.ticker import Request, write_ticker_book
+            from quorum.cli.book.ticker import Request, download_only_prices, write_ticker_book
 
-            write_ticker_book(book, name, Request(ticker, called, model or [], news or [], start, end), force=force)
-        return
-    refuse_options(ctx, "a book without --ticker", "model", "start", "end", "news", "called")
+            request = Request(ticker, called, model or [], news or [], start, end)
+            if model:
+                refuse_options(ctx, "--ticker with --model", "mode", "rule", "full", "overrides")
+                write_ticker_book(book, name, request, force=force)
+                return
+            refuse_options(ctx, "--ticker without --model, which downloads no news", "news", "called")
+            archive, instrument = download_only_prices(book, name, request, force=force)
+    else:
+        refuse_options(ctx, "a book without --ticker", "model", "start", "end", "news", "called")
     if like:
         from quorum.storage.book.copying import copied, settings_like
 

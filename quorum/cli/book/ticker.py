@@ -31,6 +31,8 @@ from quorum.storage.book.starter import check_new_book, ticker_yaml, write_book
 from quorum.storage.time_span import parse_span
 
 DEFAULT_NS = 90 * NS_PER_DAY
+PRICES_ONLY_NS = 1_826 * NS_PER_DAY
+"""Five years. Without models nothing is paid for a day, and a rule needs many days to trade often enough."""
 WARM_UP_NS = 400 * NS_PER_DAY
 """Prices begin this much earlier, so that the first question has a year's chart and settled indicators."""
 Line = tuple[str, str]
@@ -53,7 +55,7 @@ def write_ticker_book(file: Path, name: str, request: Request, *, force: bool) -
     Raises QuorumError, and then writes no book.
     """
     check_new_book(file, force=force)
-    ticker, span = parse_ticker(request.ticker), _span(request.start, request.end)
+    ticker, span = parse_ticker(request.ticker), _span(request.start, request.end, DEFAULT_NS)
     settings: dict[str, Any] = {
         "name": name,
         "archive": f"archives/{name}",
@@ -71,7 +73,8 @@ def write_ticker_book(file: Path, name: str, request: Request, *, force: bool) -
     settings["follow"] = [*sources, "edgar"] if company else sources
     settings["instruments"] = [{"id": instrument, "name": called, "shortable": False}, *market]
     text = ticker_yaml(file, settings, fitted_to(str(download.archive), [instrument]))
-    open_archive(download.archive, build_book(parse_yaml(text), file), *span)  # the period may have no prices
+    book = build_book(parse_yaml(text), file, is_sample=True)
+    open_archive(download.archive, book, *span)  # the period may have no prices
     write_book({file: text}, force=force)
     print_table((), download.report, f"{called or ticker.base}, {_day(span[0])} to {_day(span[1])}")
     if not called:
@@ -79,7 +82,19 @@ def write_ticker_book(file: Path, name: str, request: Request, *, force: bool) -
     say(file, f"Next: {shlex.join(['quorum', 'replay', str(file)])}   (it shows the price before any model is asked)")
 
 
-def _span(start: str, end: str) -> Span:
+def download_only_prices(file: Path, name: str, request: Request, *, force: bool) -> tuple[str, list[str]]:
+    """Download daily prices into archives/NAME beside the file, and return that archive and its instruments."""
+    check_new_book(file, force=force)
+    ticker, span = parse_ticker(request.ticker), _span(request.start, request.end, PRICES_ONLY_NS)
+    archive = file.parent / "archives" / name
+    with interruptible("repeat the command to resume"):
+        found = download_prices(ticker, span, archive)
+    say(f"{archive}: daily prices of {found.name or found.instrument}")
+    tell(*(f"warning: {each}" for each in found.warnings))
+    return str(archive), [found.instrument]
+
+
+def _span(start: str, end: str, default_ns: int) -> Span:
     """Return the period in ns. It has whole UTC days, and ends before today, whose bar is not final."""
     today = time.time_ns() // NS_PER_DAY * NS_PER_DAY
     since, until = parse_span(start or None, end or None)
@@ -88,7 +103,7 @@ def _span(start: str, end: str) -> Span:
     until = today if until is None else min(until, today)
     if since is not None and since >= until:
         raise BookError(f"--from {start} leaves no complete day to download; choose an earlier date")
-    return until - DEFAULT_NS if since is None else since, until
+    return until - default_ns if since is None else since, until
 
 
 def _day(at_ns: int) -> str:
@@ -97,8 +112,6 @@ def _day(at_ns: int) -> str:
 
 def _callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str, Any]:
     """Return the book's `models`. Raises BookError if one has no key or no price."""
-    if not options:
-        raise BookError("--ticker needs a voter; add --model anthropic:claude-haiku-4-5, or --model finance for free")
     named = [model_named(each, file.parent) for each in options]
     names = [each for each, _ in named]
     models = {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}

@@ -9,18 +9,20 @@ import asyncio
 import logging
 import os
 import re
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
 from secrets import token_hex
-from typing import TYPE_CHECKING, Literal
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
+from quorum.storage.label import Label
 from quorum.storage.log import LogMode
 from quorum.storage.rundir import BOOK, REPORT, SUMMARY, RunDir
 from quorum.storage.study import STUDY, Study
@@ -65,6 +67,8 @@ class StudySummary(msgspec.Struct, frozen=True):
     kind: str
     verdict: str
     candidates: int
+    label: Label
+    written_at: int
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,6 +88,12 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     summary: RunSummary | None = None
     has_report: bool = False
     study: StudySummary | None = None
+    label: Label = Label()
+    sections: Mapping[str, Any] = MappingProxyType({})
+    """The parts of a run's book by name, without the long lists of instruments and calendars."""
+
+    def __hash__(self) -> int:
+        return hash(self.id)
 
 
 class Sources:
@@ -143,6 +153,12 @@ class Sources:
             if source.id == id:
                 return source
         raise NotFoundError(f"no book has the id {id[:80]!r}; /api/v1/books lists them")
+
+    def find_result(self, id: str) -> tuple[Source, Path]:
+        """Return a run or a study, and its folder. Raises NotFoundError."""
+        if (source := self._runs.get(id)) is None or source.folder is None:
+            raise NotFoundError(f"no run or study has the id {id[:80]!r}; /api/v1/books lists them")
+        return source, source.folder
 
     def add_run(self, folder: Path) -> Source:
         """Serve a run under the name of its folder. Raises ArchiveError if it is none."""
@@ -258,21 +274,22 @@ def _read(folder: Path) -> Source:
     written_at, summary = _written_at(str(folder)), None
     if (folder / STUDY).exists() and not (folder / BOOK).exists():
         whole = Study.read(folder)
-        study = StudySummary(whole.kind, whole.verdict, len(whole.rows))
+        study = StudySummary(whole.kind, whole.verdict, len(whole.rows), Label.read(folder), written_at)
         return Source(kind="run", name=folder.name, folder=folder, written_at=written_at, study=study)
     book = RunDir(folder).book()
     with suppress(OSError, *UNREADABLE):
         summary = msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)
     rule = book.strategy.code.file.removesuffix(".py") if book.strategy.code else str(book.strategy.rule)
-    models = book.analysts.models
     return Source(
         kind="run",
         name=book.name,
         folder=folder,
         written_at=written_at,
         rule=rule,
-        models=models,
+        models=book.analysts.models,
         summary=summary,
+        label=Label.read(folder),
+        sections=msgspec.structs.asdict(book) | {"instruments": (), "calendars": {}},
         has_report=(folder / REPORT).is_file(),
     )
 

@@ -53,6 +53,8 @@ EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
 FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
 """Files that are computed from a completed run."""
+RUN_FILES = (BOOK, REPLAYED, SOFTWARE, LOG, FAILED, *FIGURES)
+"""All that a run writes into its folder."""
 
 _TYPE = b'{"type":"'
 
@@ -73,7 +75,7 @@ def new_run(out: Path) -> Iterator[Path]:
     """
     if out.is_dir() and not (out / BOOK).is_file() and any(path.name != WRITING for path in out.iterdir()):
         raise ArchiveError(f"{out}: contains files, but no run (there is no {BOOK}); choose another folder")
-    with NewFolder(out, (BOOK, REPLAYED, SOFTWARE, LOG, FAILED, *FIGURES)) as new:
+    with NewFolder(out, RUN_FILES) as new:
         try:
             yield new.path
         except BaseException as error:

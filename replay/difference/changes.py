@@ -121,7 +121,7 @@ def changeable(book: Book, files: Mapping[str, Code] | None = None) -> Changeabl
     chosen = next(name for name, rule in rules.items() if rule == own.rule)
     for name, rule in rules.items():
         try:
-            options.append(_rule_option(name, rule, own.settings if name == chosen else {}))
+            options.append(rule_option(name, rule, own.settings if name == chosen else {}))
         except BookError as error:
             if name == chosen:  # the others are voters or risk checks
                 options.append(RuleOption(name, str(error), []))
@@ -187,7 +187,8 @@ def _rules(book: Book, files: Mapping[str, Code] | None = None) -> dict[str, str
     return rules if own in rules.values() else {str(own): own, **rules}
 
 
-def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
+def rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
+    """Describe a rule, with `values` in place of its defaults. Raises BookError unless it is a trusted rule."""
     if isinstance(rule, str):
         return RuleOption(name, BUILT_IN_RULES.get(rule, _EXTERNAL), [])
     about, settings = ["A rule of your own."], []

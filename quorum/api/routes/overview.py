@@ -15,6 +15,7 @@ from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
 from quorum.api.served_books import RunSummary, Source, Sources, StudySummary
 from quorum.api.shared_results import Feed
 from quorum.reports.state import BookState
+from quorum.storage.label import Label
 from quorum.streams.ops.status import BookStatus, status_of
 
 router = APIRouter(prefix="/api/v1", tags=["books"])
@@ -39,6 +40,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     rule: str
     models: tuple[str, ...]
     written_at: int
+    label: Label
     summary: RunSummary | None
     """Null if the run did not complete."""
     has_report: bool

@@ -11,6 +11,7 @@ import numpy as np
 from fastapi import APIRouter, Query
 
 from quorum.agents.common.frame import Floats, Ints
+from quorum.api.differing_settings import DifferingSettings, differing_settings
 from quorum.api.route_helpers import Json, OrderedJson, Served, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.replay.difference.changes import PARAMETER
@@ -95,6 +96,12 @@ def _sampled(curve: _Curve, times: Ints) -> list[float | None]:
     """Return the last value by each time. NaN is encoded as null."""
     values = curve.returns_pct[curve.seconds.searchsorted(times, "right") - 1]
     return list(np.where((curve.seconds[0] <= times) & (times <= curve.seconds[-1]), values, np.nan).tolist())
+
+
+@router.get("/settings", **returns(DifferingSettings))
+def list_differing_settings(sources: Served) -> Json:
+    """Return the settings that are not the same in all runs, with each run's value."""
+    return OrderedJson(differing_settings([each for each in sources.all() if each.folder]))
 
 
 @router.get("/studies/{study}", **returns(Study))

@@ -1,13 +1,14 @@
-"""Starts and keeps work: uploads, books, replays and paper books. Each job runs the commands that it shows."""
+"""Starts and keeps work: data, books, replays, sweeps and paper books. Each job runs the commands that it shows."""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from http import HTTPStatus
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args
 
@@ -20,15 +21,20 @@ from quorum.api.route_helpers import Caller, Json, Served, require, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.api.security.login import Granted
 from quorum.api.served_books import Sources
+from quorum.api.work.deleting import delete_result
 from quorum.api.work.drafts import Draft, Planner, Word, check_name, free_name
 from quorum.api.work.jobs import Job, Jobs, Plan
+from quorum.api.work.sweep_rows import row_plan
+from quorum.api.work.tickers import TickerRequest, ticker_models, ticker_plan
 from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
+from quorum.connectors.extras import not_installed
 from quorum.replay.difference.changes import Changeable
 from quorum.schemas.errors import QuorumError
+from quorum.storage.label import MAX_NOTE_CHARS, MAX_TITLE_CHARS, Label
 from quorum.storage.rundir import BOOK
 from quorum.storage.study import STUDY
 
-OnDraft = Literal["replay", "estimate", "save", "paper"]
+OnDraft = Literal["replay", "sweep", "estimate", "save", "paper"]
 
 
 @asynccontextmanager
@@ -49,6 +55,7 @@ async def _jobs(request: Request, caller: Caller) -> object:
 
 router = APIRouter(prefix="/api/v1", tags=["work"], lifespan=_lifespan)
 Working = Annotated[Jobs, Depends(_jobs)]
+WrittenAt = Annotated[float | None, Query(description="As listed. A result that was written since is not deleted.")]
 
 
 class Bases(msgspec.Struct, frozen=True):
@@ -56,9 +63,13 @@ class Bases(msgspec.Struct, frozen=True):
 
     archives: list[str]
     books: list[str]
+    ticker_models: list[str]
+    """The models that can vote on a ticker."""
+    missing: str
+    """How to install what language models need; empty if it is installed."""
 
 
-class Form(msgspec.Struct, frozen=True):
+class Form(msgspec.Struct):
     """The form for a new book: its options and, for each action, the commands that would run or why they cannot."""
 
     options: Changeable
@@ -67,6 +78,8 @@ class Form(msgspec.Struct, frozen=True):
     implied: dict[str, Any]
     """Values that follow from the chosen models and rule."""
     name: str
+    swept: int = 0
+    """The number of runs that a sweep would make."""
     commands: dict[str, str] = {}
     errors: dict[str, str] = {}
 
@@ -75,6 +88,13 @@ class JobRequest(Draft):
     """A request to start a job: the book as drafted on the form, and an action such as backtesting or saving it."""
 
     action: OnDraft
+
+
+class LabelRequest(BaseModel, extra="forbid", strict=True):
+    """The name and the note of a run or a study. An empty title gives it the name of its folder again."""
+
+    title: str = Field(default="", max_length=MAX_TITLE_CHARS, pattern=r"^[^\x00-\x1f]*$")
+    note: str = Field(default="", max_length=MAX_NOTE_CHARS)
 
 
 class Upload(BaseModel, extra="forbid"):
@@ -100,7 +120,14 @@ class Upload(BaseModel, extra="forbid"):
 @router.get("/workspace", **returns(Bases))
 def list_bases(jobs: Working) -> Json:
     """List the archives and books of the workspace. Needs `work`, as do uploads and jobs."""
-    return Json(Bases(jobs.workspace.archives(), list(jobs.workspace.books())))
+    missing = "" if find_spec("genai_prices") else not_installed("genai_prices", "models")
+    return Json(Bases(jobs.workspace.archives(), list(jobs.workspace.books()), ticker_models(), missing))
+
+
+@router.post("/tickers", **returns(Job))
+async def download_ticker(jobs: Working, body: TickerRequest) -> Json:
+    """Download the data of a stock or a coin, and write a book for it. No model is called."""
+    return Json(await jobs.start(await asyncio.to_thread(ticker_plan, body, jobs.workspace)))
 
 
 @router.post("/archives", **returns(Job))
@@ -155,9 +182,11 @@ def check_draft(request: Request, caller: Caller, sources: Served, draft: Draft)
         require(caller, "replay")
     planner = _planner(draft, request.app.state.jobs if "work" in caller.scopes else None, sources)
     form = Form(planner.options, planner.featured(), planner.implied(), planner.name)
+    with suppress(QuorumError):  # it is also the error of the action `sweep`
+        form.swept = planner.swept
     for action in get_args(OnDraft):
         try:
-            form.commands[action] = planner.plan(action).text
+            form.commands[action] = planner.plan(action, is_preview=True).text
         except QuorumError as error:
             form.errors[action] = without_paths(str(error), sources)
     return Json(form)
@@ -165,7 +194,7 @@ def check_draft(request: Request, caller: Caller, sources: Served, draft: Draft)
 
 @router.post("/jobs", **returns(Job))
 async def start_job(jobs: Working, caller: Caller, sources: Served, body: JobRequest) -> Json:
-    """Replay a draft, estimate the cost of its questions, save it as a book, or start it on paper.
+    """Replay or sweep a draft, estimate the cost of its questions, save it as a book, or start it on paper.
 
     With `max_usd`, models are asked, which needs `spend`. A paper book needs `operate`, and stops with the server.
     """
@@ -175,6 +204,45 @@ async def start_job(jobs: Working, caller: Caller, sources: Served, body: JobReq
     if plan.spends:
         require(caller, "spend")
     return Json(await jobs.start(plan))
+
+
+@router.post("/studies/{study}/rows/{rank}", **returns(Job))
+async def open_row(jobs: Working, sources: Served, study: str, rank: int) -> Json:
+    """Replay a row of a sweep as a full run; the best row is 1. No paid model is called.
+
+    The job fails unless the run has the row's result. If that run already exists, the job is done at once.
+    """
+    found = await asyncio.to_thread(row_plan, sources.find_result(study)[1], rank, jobs.workspace)
+    if isinstance(found, Plan):
+        return Json(await jobs.start(found))
+    return Json(Job("", "replay", found.name, "", "done", result=sources.add_run(found).id))
+
+
+@router.put("/results/{result}/label", **returns(Label))
+async def label_result(jobs: Working, sources: Served, result: str, body: LabelRequest) -> Json:
+    """Give a run or a study in the workspace a name and a note. Its id, its folder and its log stay as they are."""
+    _, folder = sources.find_result(result)
+    jobs.workspace.check_own(folder)
+    label = Label(body.title.strip(), body.note.strip())
+    label.write(folder)
+    sources.add_run(folder)
+    return Json(label)
+
+
+@router.delete("/results/{result}", **returns(str))
+async def remove_result(jobs: Working, sources: Served, result: str, written_at: WrittenAt = None) -> Json:
+    """Delete a finished run or study in the workspace, and return its id.
+
+    Its book, its data and paid answers are kept, and the verdict on luck still counts it as an attempt.
+    """
+    await sources.discover()
+    source, folder = sources.find_result(result)
+    if written_at not in (None, float(source.written_at)):
+        raise HTTPException(HTTPStatus.CONFLICT, f"{result} has been replaced by a newer one; look at it first")
+    jobs.workspace.check_own(folder)
+    await asyncio.to_thread(delete_result, folder)
+    sources.remove(result)
+    return Json(result)
 
 
 @router.get("/jobs", **returns(list[Job]))

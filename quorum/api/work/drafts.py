@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import json  # orjson would turn NaN into null, which switches a limit off
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from itertools import count, pairwise
+from itertools import count, pairwise, product
+from math import prod
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, cast
 
 import msgspec
 from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
@@ -22,24 +24,28 @@ from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
+from quorum.display.formats import iso
 from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Change, Changeable, ModelOption
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.book.parse import with_values
+from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.copying import copied, settings_of_run
 from quorum.storage.book.files import written_settings
 from quorum.storage.book.fitting import Fitted, fitted_to
-from quorum.storage.book.overrides import assignments, environment_values
-from quorum.storage.book.starter import SCHEMA_FILE, book_yaml
+from quorum.storage.book.overrides import assignments, environment_values, parse_vary
+from quorum.storage.book.starter import book_yaml
+from quorum.storage.replay_inputs import Replayed
 from quorum.storage.time_span import parse_span
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted
 
 FIRST_RULE = "rsi_reversion"
 MAX_NAME = 60
+MAX_SWEPT = 1_000
+"""Runs of a sweep. The digest of each one's book is passed to the job in an argument, which may have 128 KiB."""
 Word = Annotated[str, Field(max_length=100, pattern=r"^[^\x00-\x1f]*$")]
 Whole = Annotated[int, Field(ge=-(2**53), le=2**53)]
 
@@ -70,6 +76,12 @@ class Draft(WhatIfRequest):
     start: Word = Field(default="", description="Start of a replay, UTC: 2024-01-31.")
     end: Word = Field(default="", description="End of a replay, exclusive.")
     max_usd: float | None = Field(default=None, description="Most that models may cost. Without it, none is asked.")
+    vary: dict[Word, Word] = Field(
+        default={},
+        max_length=10,
+        description="For a sweep: the values of each setting, as A,B,C or FROM:TO:STEP.",
+        examples=[{"risk.order_pct": "5:50:5"}],
+    )
 
 
 class Planner:
@@ -93,7 +105,11 @@ class Planner:
                 if re.fullmatch(r"[\w-]+", name):  # it becomes a part of a setting's path
                     self._offered.setdefault(name, model)
         self.options = self._options()
-        self.name = draft.name or free_name(self._stem, workspace, "{}.yaml", RUNS + "/{}")
+        self.name = self._name_for("replay")
+
+    def _name_for(self, action: Action) -> str:
+        stem = f"{self._stem[: MAX_NAME - 12]}-sweep" if action == "sweep" else self._stem
+        return self._draft.name or free_name(stem, self._workspace, "{}.yaml", RUNS + "/{}")
 
     @property
     def workspace(self) -> Workspace:
@@ -108,7 +124,8 @@ class Planner:
         if one_of([*books, *self.workspace.archives()], base, "book or archive") in books:
             return self.workspace.confined(written_settings(self.workspace.root / base))
         rules, rule, folder = library() | self._files, self._draft.rule or FIRST_RULE, self.workspace.root / base
-        self._like, self._stem = "", f"{self._stem[:30]}-{rule.removesuffix('.py')}"
+        data = folder.parent.name if base.startswith("out/") else self._stem
+        self._like, self._stem = "", f"{data[:30]}-{rule.removesuffix('.py')}"
         code, fitted = rules.get(rule), _fitted(folder, folder.stat().st_mtime_ns)
         is_portfolio = code.has_portfolio if code else rule == "portfolio_vote"
         rule = rule if code or is_portfolio else "ema_cross"  # any other name is checked as a change
@@ -159,59 +176,92 @@ class Planner:
             values |= {path: values[path] or default for path, default in defaults.items() if path in values}
         return values
 
-    def plan(self, action: Action) -> Plan:
+    @cached_property
+    def varied(self) -> dict[str, Sequence[Scalar]]:
+        """The values that a sweep tries, by setting."""
+        changes.check_allowed(self._base, self._draft.vary)
+        varied = {}
+        for path, text in self._draft.vary.items():
+            try:
+                varied[path] = values = parse_vary(f"{path}={text}")[1]
+            except BookError:
+                values = [""]
+            if not all(re.fullmatch(r"[\w.+-]+", str(each)) for each in values):
+                raise BookError(f"write values such as 5, 10, 20, or a range such as 5 to 50 by 5, at `{path}`")
+            if len(set(values)) < len(values):
+                raise BookError(f"a value is listed twice, at `{path}`")
+        return varied
+
+    @property
+    def swept(self) -> int:
+        """The number of runs that a sweep makes."""
+        return prod(map(len, self.varied.values())) if self.varied else 0
+
+    def plan(self, action: Action, *, is_preview: bool = False) -> Plan:
         """Return the `quorum` commands that carry out an action, such as "replay" or "save", on the drafted book.
 
+        A preview checks only the first and the last run of a sweep, so that a form answers at once. It must not be run.
         Raises QuorumError if the book is invalid, or its Python files are not trusted.
         """
-        name, changed = check_name(self.name), self._changes
+        name, changed = check_name(self._name_for(action)), self._changes
         if self.run and action == "replay":
             return self._what_if(changed)
-        if self.run and action != "save":
+        if self.run and action != "save" and (action != "sweep" or self._base.asks_outside):
             raise BookError("save the what-if as a book first")
         book, file, commands, creates = self._base, self._like, [], []
-        if changed or action == "save" or not self._like:
-            book, file, base = self._new_book, f"{name}.yaml", self._draft.base
+        if changed or action == "save" or self.run or not self._like:
+            settings, file, base = self._new_settings(name), f"{name}.yaml", self._draft.base
+            book = self.workspace.book(settings)
             origin = (
                 ["--like", self._like] if self._like else ["--archive", base, "--rule", self._data["strategy"]["rule"]]
             )
             commands = [["new", file, *origin, *_set(changed)]]
-            schema = [] if self.workspace.is_taken(SCHEMA_FILE) else [SCHEMA_FILE]
-            creates = [*schema, f"{name}.instruments.yaml", file]
+            creates = self.workspace.book_files(name)
+        else:
+            settings = self._data
         for code in book.code:
             require_trusted(code)
         if action == "save":
             return Plan(action, name, commands, creates, (book,))
-        saved, settings = book, self._new_settings if commands else self._data
+        saved = book
         if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
             book = self.workspace.book(settings := with_values(settings, variables))
         spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
         if spends or action == "estimate":
             check_own_prices(book)
-        command = [*self._command(action, book, file), *(self._cap(book) if spends else ())]
-        creates += [f"{RUNS}/{name}"] if action == "replay" else []
+        command = [*self._command(action, book, file, name), *(self._cap(book) if spends else ())]
+        creates += [f"{RUNS}/{name}"] if action in ("replay", "sweep") else []
         if overrides := [value for option, value in pairwise(command) if option == "--set"]:
-            book = self.workspace.book(with_values(settings, assignments(overrides)))
+            book = self.workspace.book(settings := with_values(settings, assignments(overrides)))
+        rows = self._swept_books(settings, book, is_preview=is_preview) if action == "sweep" else ()
         name = book.name if action == "paper" else name
-        return Plan(action, name, [*commands, command], creates, (saved, book), spends)
+        return Plan(action, name, [*commands, command], creates, (saved, book, *rows), spends)
 
-    @cached_property
-    def _new_book(self) -> Book:
-        return self.workspace.book(self._new_settings)
+    def _swept_books(self, settings: dict[str, Any], book: Book, *, is_preview: bool) -> list[Book]:
+        if not self.swept:
+            raise BookError("choose a setting to vary")
+        if self.swept > MAX_SWEPT:
+            advice = "use fewer values, or `quorum sweep` in a terminal"
+            raise BookError(f"these are {self.swept:,} runs, and a page starts up to {MAX_SWEPT:,}; {advice}")
+        rows = [dict(zip(self.varied, values, strict=True)) for values in product(*self.varied.values())]
+        books = [self.workspace.book(with_values(settings, x)) for x in ([rows[0], rows[-1]] if is_preview else rows)]
+        if any(each.asked != book.asked for each in books):  # spending was judged by the models of `book`
+            raise BookError("a sweep from a page cannot vary which models are asked; use a terminal")
+        return books
 
-    @cached_property
-    def _new_settings(self) -> dict[str, Any]:
-        """What `quorum new` will write. The values are read back from its options, as it will read them."""
-        data = copied(self._of_run(self.run) if self.run else self._data, self.name)
+    def _new_settings(self, name: str) -> dict[str, Any]:
+        """Return what `quorum new` will write. The values are read back from its options, as it will read them."""
+        data = copied(self._settings_of_run if self.run else self._data, name)
         return with_values(data, assignments(_set(self._changes)[1::2]))
 
-    def _command(self, action: Action, book: Book, file: str) -> list[str]:
+    def _command(self, action: Action, book: Book, file: str, name: str) -> list[str]:
         draft = self._draft
         if action == "paper":
             _check_paper(book, file, draft.max_usd)
             return ["paper", file, "--port", "0"]
-        parse_span(draft.start or None, draft.end or None, ("start", "end"))
-        options = [word for pair in (("--from", draft.start), ("--to", draft.end)) if pair[1] for word in pair]
+        options = span_options(draft.start, draft.end)
+        if not options and self.run and (inputs := Replayed.read(self.run.folder)):
+            options = span_options(*(iso(at) if at else "" for at in (inputs.start_ns, inputs.end_ns)))
         if book.asks_outside:
             options += ["--cassette", self.workspace.confined({CASSETTE: book.replay.cassette or CASSETTE})[CASSETTE]]
         if action == "estimate":
@@ -221,7 +271,9 @@ class Planner:
         may_ask = draft.max_usd is not None
         if book.asks_outside and may_ask != (book.on_unrecorded == "ask"):
             options += _set({"on_unrecorded": "ask" if may_ask else "fallback"})
-        return ["replay", file, *options, "--out", f"{RUNS}/{self.name}"]
+        if action == "sweep":
+            options += [word for path, text in draft.vary.items() for word in ("--vary", f"{path}={text}")]
+        return [action, file, *options, "--out", f"{RUNS}/{name}"]
 
     def _cap(self, book: Book) -> list[str]:
         """Return the option that limits spending. It never raises the book's own limit."""
@@ -243,8 +295,10 @@ class Planner:
         out = f"{RUNS}/{self.name}"
         return Plan("replay", self.name, [["replay", self._like, *options, "--out", out]], [out], (self._base,))
 
-    def _of_run(self, run: Finished) -> dict[str, Any]:
-        """Return a run's settings. It may be a stranger's, so it brings no address or price into the workspace."""
+    @cached_property
+    def _settings_of_run(self) -> dict[str, Any]:
+        """The run's settings. It may be a stranger's, so it brings no address or price into the workspace."""
+        run = cast("Finished", self.run)
         data, known = settings_of_run(run.folder, self.workspace.root), [each for _, each in self.workspace.models()]
         for name, model in run.book.models.items():
             if model.is_hosted and not any(_is_same(each, model) for each in known):
@@ -303,6 +357,12 @@ def _set(values: dict[str, Any]) -> list[str]:
     """Return the options that set these values. A text is quoted unless it is one word, so it stays a text."""
     written = {path: re.sub(r'^"([a-z_]+)"$', r"\1", json.dumps(value)) for path, value in values.items()}
     return [word for path, value in written.items() for word in ("--set", f"{path}={value}")]
+
+
+def span_options(start: str, end: str) -> list[str]:
+    """Return the options for a period, either end of which may be empty. Raises BookError if it is none."""
+    parse_span(start or None, end or None, ("start", "end"))
+    return [word for pair in (("--from", start), ("--to", end)) if pair[1] for word in pair]
 
 
 def check_name(name: str) -> str:

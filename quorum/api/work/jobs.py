@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json  # orjson refuses the lone surrogates of a path that is not UTF-8
 import os
+import re
 import secrets
 import shlex
 import signal
@@ -29,12 +30,13 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.storage.book.files import book_digest
 
-Action = Literal["import", "estimate", "replay", "save", "paper"]
+Action = Literal["import", "download", "estimate", "replay", "sweep", "save", "paper"]
 MAX_RUNNING = 2
 """Jobs of each action."""
 MAX_LISTED, MAX_LINES, MAX_LINE_CHARS = 30, 60, 1_000
 GRACE_S = 30
-"""Time for a paper book to stop, or for paid calls to be recorded, before the process is killed."""
+"""Time for a paper book or a sweep's workers to stop, or for paid calls to be recorded, before a job is killed."""
+_MISSING_EXTRA = re.compile(r"(quorum: )?[\w.-]+ is not installed; ")
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -69,7 +71,7 @@ class Job(msgspec.Struct):
     """The last lines that the commands printed."""
     error: str = ""
     result: str = ""
-    """The id of the new run, the new archive or book, or the address of a paper book's page."""
+    """The id of the new run or sweep, the new archive or book, or the address of a paper book's page."""
 
 
 class Jobs:
@@ -126,9 +128,10 @@ class Jobs:
                 await self._execute(job, plan, stopping, scratch)
             if not stopping.is_set() and plan.action not in ("estimate", "paper"):
                 made = plan.creates[-1]
-                job.result = self._sources.add_run(self.workspace.root / made).id if plan.action == "replay" else made
+                is_served = plan.action in ("replay", "sweep")
+                job.result = self._sources.add_run(self.workspace.root / made).id if is_served else made
         except (QuorumError, OSError) as error:
-            job.error = without_paths(str(error), self._sources)
+            job.error = self._shown(str(error))
         finally:
             if job.result:
                 self.workspace.unfinished.difference_update(plan.creates)
@@ -136,6 +139,10 @@ class Jobs:
                 self.workspace.discard(plan.creates)
             job.status = "canceled" if stopping.is_set() else "failed" if job.error else "done"
             del self._running[job.id]
+
+    def _shown(self, line: str) -> str:
+        """Return a line without the server's paths, unless it is a command that installs an extra and needs them."""
+        return line if _MISSING_EXTRA.match(line) else without_paths(line, self._sources)
 
     async def _execute(self, job: Job, plan: Plan, stopping: asyncio.Event, scratch: str) -> None:
         """Run the commands until they end or are stopped. Raises QuorumError with the sentence of one that fails."""
@@ -154,7 +161,7 @@ class Jobs:
         finally:
             stopped.cancel()
             child.stdin.close()  # which it takes for Ctrl-C
-            if plan.spends or plan.action == "paper":
+            if plan.spends or plan.action in ("paper", "sweep"):
                 await asyncio.wait([ended], timeout=GRACE_S)
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(child.pid, signal.SIGKILL)
@@ -177,5 +184,5 @@ class Jobs:
                     job.result = f"http://127.0.0.1:{int(line.rpartition(':')[2])}"
                     self.workspace.unfinished.difference_update(plan.creates)
                 elif line:
-                    job.output = [*job.output, without_paths(line[:MAX_LINE_CHARS], self._sources)][-MAX_LINES:]
+                    job.output = [*job.output, self._shown(line[:MAX_LINE_CHARS])][-MAX_LINES:]
         await child.wait()

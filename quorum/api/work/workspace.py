@@ -28,6 +28,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.storage.book.files import parse_settings, with_instruments
+from quorum.storage.book.starter import SCHEMA_FILE
 
 UPLOADS, ARCHIVES, RUNS, CASSETTE = "uploads", "archives", "runs", "cassette"
 MIN_FREE_BYTES = 256 << 20
@@ -47,8 +48,9 @@ class Workspace:
         """What jobs are creating. It is not listed, so nothing builds on a file that a cancel would remove."""
 
     def archives(self) -> list[str]:
-        """Return the workspace's existing archives: the folder `archive`, and those made from uploads."""
-        return [name for name in self._listed("archive", f"{ARCHIVES}/*") if (self.root / name).is_dir()]
+        """Return the folders into which `quorum import`, uploads, downloads and `quorum demo` write data."""
+        found = self._listed("archive", f"{ARCHIVES}/*", f"{RUNS}/archive", "out/*/archive")
+        return [name for name in found if (self.root / name).is_dir()]
 
     def books(self) -> dict[str, dict[str, Any]]:
         """Return the workspace's book files by name, each with its unvalidated `models`.
@@ -73,14 +75,7 @@ class Workspace:
 
     def models(self) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the models with a known price whose provider's key is set, then those that the books define."""
-        for kind in ("anthropic", "openai"):
-            if VARIABLES.get(f"{kind.upper()}_API_KEY") and find_spec("genai_prices"):
-                from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
-
-                ids = (x.id for each in providers if each.id == kind for x in each.models if not x.deprecated)
-                yield from (
-                    (id.replace(".", "-"), {"kind": kind, "model_id": id}) for id in filter(_CHAT.fullmatch, ids)
-                )
+        yield from ((id.replace(".", "-"), {"kind": kind, "model_id": id}) for kind, id in hosted_models())
         for data in self.books().values():
             yield from (each for each in _models(data) if not _is_misnamed(*each))
 
@@ -119,6 +114,18 @@ class Workspace:
         """Return whether a path exists, or a job is about to create it."""
         return name in self.unfinished or os.path.lexists(self.root / name)
 
+    def book_files(self, name: str) -> list[str]:
+        """Return the new files that `quorum new NAME.yaml` may write; the last is the book."""
+        schema = [] if self.is_taken(SCHEMA_FILE) else [SCHEMA_FILE]
+        return [*schema, f"{name}.instruments.yaml", f"{name}.yaml"]
+
+    def check_own(self, folder: Path) -> None:
+        """Raise QuorumError unless a folder is below the workspace, is reached without a link, and is no job's."""
+        if self.root not in folder.parents or Path(os.path.realpath(folder)) != folder:
+            raise QuorumError(f"{folder}: is outside the workspace or behind a link, so a page may not change it")
+        if folder.relative_to(self.root).as_posix() in self.unfinished:
+            raise QuorumError(f"{folder}: is still being written; wait until its job is done")
+
     def claim(self, names: list[str]) -> None:
         """Reserve new paths for a job. Raises QuorumError if one is taken, or a link leads it elsewhere."""
         self.check_room()
@@ -144,6 +151,16 @@ class Workspace:
         """Raise QuorumError if the disk is nearly full."""
         if shutil.disk_usage(self.root).free < MIN_FREE_BYTES:
             raise QuorumError(f"the workspace's disk has less than {MIN_FREE_BYTES >> 20} MiB free; delete old runs")
+
+
+def hosted_models() -> Iterator[tuple[str, str]]:
+    """Yield the provider and the id of each chat model that has a known price, and whose provider's key is set."""
+    for kind in ("anthropic", "openai"):
+        if VARIABLES.get(f"{kind.upper()}_API_KEY") and find_spec("genai_prices"):
+            from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
+
+            ids = (x.id for each in providers if each.id == kind for x in each.models if not x.deprecated)
+            yield from ((kind, id) for id in filter(_CHAT.fullmatch, ids))
 
 
 @lru_cache(maxsize=4_096)

@@ -16,7 +16,10 @@ export class ApiError extends Error {
 }
 
 export const isLive = (book) => book.startsWith("live:");
-export const bookName = (book) => book.slice(book.indexOf(":") + 1);
+/** The names that the user has given to runs and studies, by id. */
+export const titles = new Map();
+export const folderName = (book) => book.slice(book.indexOf(":") + 1);
+export const bookName = (book) => titles.get(book) ?? folderName(book);
 export const bookPath = (book, what) => `/books/${encodeURIComponent(book)}/${what}`;
 export const apiUrl = (path, parameters = {}) => `/api/v1${path}${query(parameters)}`;
 

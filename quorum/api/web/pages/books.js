@@ -1,14 +1,17 @@
 // All live books, finished runs and studies. Runs that are ticked are drawn on one chart.
 
-import { bookName } from "../lib/api.js";
+import { bookName, folderName } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
+import { ruleLabel } from "../lib/labels.js";
 import { adjust, current, url } from "../lib/route.js";
 import { alarm, badge, button, caption, card, empty, field, gain, heading, moneyBadge, name, prose, side } from "../parts/basics.js";
 import { BACKTEST, checkServer, server } from "../parts/frame.js";
 import { figures, haltButtons, haltNote, healthAlarm, statusBadge } from "../parts/glance.js";
 import { equityCard, overlayOf, runsIn, settingsTable } from "../parts/overlay.js";
+import { deleteButton, editButton, noteOf } from "../parts/result-label.js";
 import { dataTable } from "../parts/table.js";
+import { settingColumns } from "./books-settings.js";
 
 export async function booksPage(route) {
   if (server.live.length) await checkServer();
@@ -18,6 +21,7 @@ export async function booksPage(route) {
     ? [
         h("a.button", { href: url({ page: "compare", runs: chosen.join() }) }, `Compare ${chosen.length}`),
         button("Clear", () => adjust({ runs: null })),
+        deleteButton(runs.filter((run) => chosen.includes(run.id))),
       ]
     : caption("Tick runs to compare them.");
   const { find = "" } = route;
@@ -25,6 +29,8 @@ export async function booksPage(route) {
     `${id} ${state.instruments.map((each) => each.instrument)}`.toLowerCase().includes(find.toLowerCase());
   const oninput = ({ target }) => adjust({ find: target.value });
   const drawn = (overlay) => equityCard(overlay, "Ticked runs", settingsTable(overlay));
+  const { Run, ...others } = columns(chosen);
+  const [varying, chooser] = settingColumns(route, ["Run", ...Object.keys(others)]);
   return [
     heading("Runs", [live.length > 0 && `${format.plural(live.length, "live book")} · `, format.plural(runs.length, "run")],
       live.length > 1 && field("Live book", h("input", { type: "search", ".value": find, oninput })),
@@ -33,7 +39,8 @@ export async function booksPage(route) {
     live.filter(isFound).map(liveBook),
     runs.length > 0 && h("section.card", { key: "runs", "aria-label": "Runs" },
       live.length > 0 && h("h2", "Finished runs", moneyBadge(BACKTEST)),
-      dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: columns(chosen), sort: "-Made", controls })),
+      dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: { Run, ...varying, ...others }, sort: "-Created", controls }),
+      chooser),
     chosen.length > 0 && (await overlayOf(chosen).then(drawn, (error) => alarm(prose(error.message)))),
     studies.length > 0 && card("Sweeps, experiments and arenas", h("ul.items", studies.map(studyItem))),
     live.length + runs.length === 0 && empty("There is no run yet, and no book is running."),
@@ -68,7 +75,8 @@ function liveBook({ id, state, health }) {
 function columns(chosen) {
   const metric = (key, show) => ({ value: (run) => run.summary?.metrics[key], show });
   const text = (value) => ({ value, left: true, show: (x) => h("bdi.cut", { title: x }, x) });
-  function named(label, { id, summary }) {
+  function named(_, run) {
+    const [{ id, summary }, label] = [run, bookName(run.id)];
     const onchange = ({ target }) =>
       adjust({ runs: [...runsIn(current()).filter((each) => each !== id), ...(target.checked ? [id] : [])].join() });
     const box = { type: "checkbox", "aria-label": `Compare ${label}`, ".checked": chosen.includes(id), onchange };
@@ -78,28 +86,30 @@ function columns(chosen) {
       h("a.cut", { href: url({ page: "result", book: id }), title: label }, name(label)), " ",
       summary ? summary.interrupted && badge("partial", "bad") : badge("incomplete", "bad"),
       warnings.length > 0 && h("span.badge.warn", { title: warnings.join("\n").replaceAll("`", "") },
-        summary.stopped ? "stopped" : format.plural(warnings.length, "note")),
+        summary.stopped ? "stopped" : format.plural(warnings.length, "warning")),
+      editButton(run), noteOf(run),
     ];
   }
   return {
-    Run: { value: (run) => bookName(run.id), left: true, show: named },
+    Run: { value: (run) => [bookName(run.id), run.label.title && folderName(run.id), run.label.note].filter(Boolean).join(" · "), left: true, show: named },
     Return: metric("total_return_pct", (x) => gain(x, format.signedPercent)),
     "Pessimistic fills": { value: (run) => run.summary?.pessimistic_return_pct, show: (x) => gain(x, format.signedPercent) },
     Drawdown: metric("max_drawdown_pct", format.percent),
     Sharpe: metric("sharpe", (x, { summary }) =>
       [format.fixed(x), x != null && h("span.caption", ` ± ${format.fixed(summary.metrics.sharpe_standard_error)}`)]),
     Trades: metric("trades", format.count),
-    Strategy: text((run) => [run.rule, ...run.models].filter((each) => each !== "none").join(" + ")),
+    Strategy: text((run) => [run.rule !== "none" && ruleLabel(run.rule), ...run.models].filter(Boolean).join(" + ")),
     Instruments: text((run) => run.summary?.instruments.join(", ")),
     From: text((run) => run.summary?.start.slice(0, 10)),
     Days: { value: (run) => run.summary?.days, show: format.count },
-    Made: { value: (run) => (run.written_at ? format.time(run.written_at) : null), show: (x) => x?.slice(5, 16) },
+    Created: { value: (run) => (run.written_at ? format.time(run.written_at) : null), show: (x) => x?.slice(5, 16) },
   };
 }
 
-function studyItem([study, { kind, verdict, candidates }]) {
+function studyItem([study, listed]) {
+  const { kind, verdict, candidates } = listed;
   return h("li", { key: study },
     h("a", { href: url({ page: "study", study }) }, name(bookName(study))), " ",
-    badge(`${kind} of ${format.count(candidates)}`), caption(prose(verdict)),
+    badge(`${kind} of ${format.count(candidates)}`), editButton({ ...listed, id: study }), noteOf(listed), caption(prose(verdict)),
   );
 }

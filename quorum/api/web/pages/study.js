@@ -1,11 +1,17 @@
 // A sweep, an experiment or an arena: its verdict on luck, a heat map over two of its settings, and its candidates.
+// A sweep keeps no logs, so one of its rows is replayed when it is opened for the first time.
 
-import { bookName, recent } from "../lib/api.js";
+import { apiUrl, bookName, post, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust } from "../lib/route.js";
-import { caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
+import { labelsOf } from "../lib/labels.js";
+import { adjust, current, refresh, url } from "../lib/route.js";
+import { button, caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
+import { canKeep, checkServer, server } from "../parts/frame.js";
+import { failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
+import { editButton, noteOf } from "../parts/result-label.js";
 import { dataTable } from "../parts/table.js";
+import { settingValue } from "./books-settings.js";
 
 const MAX_VALUES = 60;
 const METRICS = {
@@ -13,6 +19,25 @@ const METRICS = {
   max_drawdown_pct: ["Max drawdown", format.percent],
   sharpe: ["Sharpe ratio", format.fixed],
 };
+
+/** The row that is being replayed or has failed to, with its study. */
+let opening = {};
+
+async function openRow(study, rank) {
+  if (opening.isBusy && opening.study === study) return;
+  const own = (opening = { study, rank, isBusy: true });
+  refresh();
+  try {
+    own.job = await post(apiUrl(`/studies/${encodeURIComponent(study)}/rows/${rank}`));
+    const book = await whenEnded(own.job);
+    await checkServer();
+    if (book && opening === own && current().study === study) location.assign(url({ page: "result", book }));
+  } catch (error) {
+    own.error = error.message;
+  }
+  own.isBusy = false;
+  refresh();
+}
 
 /** Return the number with which a cell such as "−2.1 (−6.0 to 1.3)" begins, or else its text. */
 const figureIn = (cell) => (/^−?\d/.test(cell) ? parseFloat(cell.replace("−", "-").replaceAll(",", "")) : cell === "–" ? null : cell);
@@ -22,25 +47,44 @@ export async function studyPage(route) {
   const rows = study.rows.map((row, i) => ({ ...row, id: i + 1 }));
   const places = [...new Set(rows.flatMap((row) => Object.keys(row.setting)))];
   const metrics = Object.keys(METRICS).filter((metric) => rows.some((row) => row.metrics[metric] != null));
+  const labels = labelsOf(places, ["Rank", "Run", "Note", ...Object.values(METRICS).map(([label]) => label)]);
+  const [isSweep, listed] = [study.kind === "sweep", server.studies[route.study]];
+  const { isBusy, job, error } = opening.study === route.study ? opening : {};
+  const jobs = isBusy && job ? (await latestJobs()).filter(({ id }) => id === job.id) : [];
+  const open = isSweep && canKeep() && ((row) => openRow(route.study, row.id));
+  const opener = (row) => hasResult(row) &&
+    button("Open", () => open(row), { class: "quiet", disabled: isBusy, "aria-label": `Open row ${row.id}` });
   const own = Object.keys(rows[0]?.cells ?? {}).map((title) =>
     [title, { value: (row) => row.cells[title], rank: (row) => figureIn(row.cells[title]) }]);
   const columns = Object.fromEntries(own.length ? own : [
-    ["Rank", { value: (row) => row.id, left: true }],
-    ...places.map((place) => [place, { value: (row) => row.setting[place], show: (x) => name(String(x ?? "not set")) }]),
+    ["Rank", { value: (row) => row.id, left: true, show: (rank, row) => [h("span.rank", rank), open && opener(row)] }],
+    ...places.map((place) => [labels.get(place), { value: (row) => row.setting[place], show: settingValue }]),
     ...metrics.map((metric) => [METRICS[metric][0], { value: (row) => row.metrics[metric], show: METRICS[metric][1] }]),
-    ["Note", { value: (row) => row.note, left: true }],
+    ...(rows.some((row) => row.note) ? [["Note", { value: (row) => row.note, left: true }]] : []),
   ]);
+  const labelled = (sentence) => sentence.replace(/^\S+/, (first) => labels.get(first) ?? first);
+  const how = open
+    ? "Open a row to see its trades and its chart. It is replayed once, which does not count as another attempt."
+    : prose("To see a row's trades, replay it: `quorum replay FOLDER --row 1`.");
   return [
-    heading(name(bookName(route.study)), `${format.words(study.kind)} of ${format.plural(rows.length, "candidate")}`),
-    card("Could it be luck?", h("p", prose(study.verdict)), caveats(study.caveats)),
-    heatMap(rows, places, metrics, route),
-    card("Candidates", dataTable({ id: "rows", label: "Candidates by rank", rows, columns, sort: "Rank" })),
+    heading(name(bookName(route.study)), `${format.words(study.kind)} of ${format.plural(rows.length, isSweep ? "run" : "candidate")}`,
+      listed && editButton({ ...listed, id: route.study })),
+    listed && noteOf(listed),
+    card("Could it be luck?", h("p", prose(study.verdict)), caveats(study.caveats.map(labelled))),
+    heatMap(rows, labels, metrics, route, open),
+    (jobs.length > 0 || error) && h("section.card.floating", { "aria-label": "Opening a row" }, jobList(jobs),
+      error && [failure(error), h("div.controls", button("Close", () => (opening = {}) && refresh()))]),
+    card(isSweep ? "Runs" : "Candidates", isSweep && caption(how),
+      dataTable({ id: "rows", label: "Candidates by rank", rows, columns, sort: "Rank" })),
   ];
 }
 
-function heatMap(rows, places, metrics, route) {
+const hasResult = (row) => Object.keys(row.metrics).length > 0;
+
+function heatMap(rows, labels, metrics, route, open) {
+  const named = (places) => places.map((place) => [place, labels.get(place)]);
   const valuesOf = (place) => [...new Set(rows.map((row) => row.setting[place]))].sort((a, b) => a - b);
-  const axes = places.filter((place) => valuesOf(place).length > 1 && valuesOf(place).length <= MAX_VALUES);
+  const axes = [...labels.keys()].filter((place) => valuesOf(place).length > 1 && valuesOf(place).length <= MAX_VALUES);
   const pick = (choices, wanted) => (choices.includes(wanted) ? wanted : choices[0]);
   const [across, metric] = [pick(axes, route.across), pick(metrics, route.metric)];
   if (!across || !metric) return null;
@@ -55,20 +99,21 @@ function heatMap(rows, places, metrics, route) {
     const median = (valueOf(found[found.length >> 1]) + valueOf(found[(found.length - 1) >> 1])) / 2;
     const tone = median < 0 || metric === "max_drawdown_pct" ? "loss" : "profit";
     const tint = `background: color-mix(in srgb, var(--${tone}) ${(42 * Math.abs(median)) / largest}%, var(--card))`;
-    return h("span.heat", { key: tint, ".style": tint, class: found.includes(rows[0]) && !rows[0].note && "best" },
+    const onclick = open && found.length === 1 && (() => open(found[0]));
+    return h(onclick ? "button.heat" : "span.heat", { key: tint, ".style": tint, class: found.includes(rows[0]) && !rows[0].note && "best", onclick },
       show(median), found.some((row) => row.note) && " ×");
   };
   const controls = [
     select("Show", metrics.map((each) => [each, METRICS[each][0]]), metric, (chosen) => adjust({ metric: chosen })),
-    down && select("Across", axes, across, (chosen) => adjust({ across: chosen })),
-    down && select("Down", others, down, (chosen) => adjust({ down: chosen })),
+    down && select("Across", named(axes), across, (chosen) => adjust({ across: chosen })),
+    down && select("Down", named(others), down, (chosen) => adjust({ down: chosen })),
   ];
   return card(["Heat map", ...controls],
     table(`${label} by setting`, valuesOf(down).map((y) => ({ y })), Object.fromEntries([
-      [down ?? across, ({ y }) => (down ? String(y) : label)],
+      [down ? `${labels.get(down)} ↓  ${labels.get(across)} →` : labels.get(across), ({ y }) => (down ? String(y) : label)],
       ...valuesOf(across).map((x) => [`${x} `, cell(x)]), // an object would put keys that are integers first
     ])),
-    caption("The best candidate is framed; × marks one that cannot win. ",
+    caption("The best is framed; × marks one that cannot win. ",
       cells.size < measured.length && "A cell is the median over the other settings."),
   );
 }

@@ -1,19 +1,38 @@
 // The fields of a draft: its rule, its voters and its settings, each with its help and its error.
 
 import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
+import { labelsOf, PARAMETER, ruleLabel, sectionLabel } from "../lib/labels.js";
 import { refresh } from "../lib/route.js";
 import { alarm, badge, caption, card, caveats, empty, field, name, prose, select } from "../parts/basics.js";
+import { commandLine } from "../parts/jobs.js";
+import { changed, chosenRule } from "./work-draft.js";
+
+const VOTERS = {
+  vader: "mood of texts", textblob: "mood of texts", finance: "financial headlines", letters: "financial headlines",
+  trend: "price trend", coin: "random",
+};
+export const voterLabel = (model) => (Object.hasOwn(VOTERS, model) ? `${model} (${VOTERS[model]})` : model);
+
+/** Return the labels of all settings of a draft, by path. */
+export const labelsIn = (draft) =>
+  labelsOf([...chosenRule(draft).parameters, ...draft.form.options.settings].map((each) => each.setting));
+
+/** Say what it takes to be offered language models, unless some are. */
+export function modelsHint(missing, hasSome) {
+  if (hasSome) return null;
+  const keys = prose("These voters are free. For language models, start the server with `OPENAI_API_KEY` or `ANTHROPIC_API_KEY`");
+  return missing ? [caption(keys, ", after this command:"), commandLine(missing.replace(/^.*?; run /, ""))] : caption(keys, ".");
+}
 
 const BAR_LENGTHS_S = [60, 300, 900, 1800, 3600, 14400, 86400, 604800];
 
 /** Return the field that an error is about, if it names one. A setting that was changed is the likelier cause. */
-export function subjectOf(sentence, known, changed) {
+export function subjectOf(sentence, known, edited) {
   const words = sentence.match(/\w+(\.\w+)*/g) ?? [];
   const own = sentence.match(/^(?:body\.)?(name|end|max_usd)\b/)?.[1];
   const isNamed = (path) => words.some((word) => path === word || path.endsWith(`.${word}`));
   const placed = known.find((path) => sentence.endsWith(`at \`${path}\``));
-  return own ?? placed ?? changed.find(isNamed) ?? words.findLast((word) => word.includes(".") && known.includes(word));
+  return own ?? placed ?? edited.find(isNamed) ?? words.findLast((word) => word.includes(".") && known.includes(word));
 }
 
 /** Build a labelled input, or a list if it has `choices`. It shows `error` if that is about it. */
@@ -21,7 +40,7 @@ export function entry({ id, label, value, about, was, choices, spell = String, e
   const isWrong = error?.field === id;
   const oninput = ({ target }) => {
     onset(target.value);
-    refresh();
+    changed();
   };
   const shared = { id, ".value": value, "aria-describedby": `${id}-about`, "aria-invalid": String(isWrong), oninput };
   return h("div.setting", { key: id, class: was != null && "changed" },
@@ -36,7 +55,8 @@ export function entry({ id, label, value, about, was, choices, spell = String, e
   );
 }
 
-function settingFields(options, { form, settings, error }) {
+function settingFields(options, draft) {
+  const [{ form, settings, error }, labels] = [draft, labelsIn(draft)];
   return h("div.settings", options.map(({ setting: id, type, value, description, nullable, choices }) => {
     const original = String(form.implied[id] ?? value ?? "");
     const listed = { choice: choices, boolean: ["true", "false"] }[type];
@@ -44,7 +64,7 @@ function settingFields(options, { form, settings, error }) {
     return entry({
       id, error: isText ? { field: id, sentence: "Enter a number, such as 5 or 0.5." } : error,
       about: description, placeholder: "not set",
-      label: h("code", id.replace(/^strategy\.with\.|^instruments\.\d+\./, "").split(/(?<=[_.])/).flatMap((word) => [word, h("wbr")])),
+      label: h("span", { title: id }, labels.get(id)),
       value: settings[id] ?? original,
       was: id in settings ? original : null,
       choices: listed && (nullable ? ["", ...listed] : listed),
@@ -62,40 +82,41 @@ const timeframeField = (original) => ({
 });
 
 export function ruleCard(draft) {
-  const { rule, rules } = draft.form.options;
-  const chosen = rules.find((each) => each.name === (draft.rule ?? rule));
+  const [{ rules }, chosen] = [draft.form.options, chosenRule(draft)];
   function choose(wanted) {
-    for (const { setting } of chosen.parameters) delete draft.settings[setting];
+    for (const typed of [draft.settings, draft.vary]) {
+      for (const id of Object.keys(typed)) if (id.startsWith(PARAMETER)) delete typed[id];
+    }
     draft.rule = wanted;
-    refresh();
+    changed();
   }
-  return card(["Rule", select("Trade by", rules.map((each) => each.name), chosen.name, choose)],
+  return card(["Rule", select("Trade by", rules.map((each) => [each.name, ruleLabel(each.name)]), chosen.name, choose)],
     caption(prose(chosen.description)), settingFields(chosen.parameters, draft),
   );
 }
 
-export function modelsCard(draft) {
+export function modelsCard(draft, missing) {
   const { models } = draft.form.options;
   const original = models.filter((model) => model.votes).map((model) => model.name);
   const voting = () => draft.models ?? original;
   function toggle(toggled) {
     const chosen = models.map((model) => model.name).filter((each) => voting().includes(each) !== (each === toggled));
     draft.models = String(chosen) === String(original) ? null : chosen;
-    refresh();
+    changed();
   }
   const isShown = (model) => model.votes || !model.recorded_only || voting().includes(model.name);
   const more = models.filter((model) => !isShown(model)).map((model) => model.name);
   const box = (model) =>
     h("label.choice", { key: model.name },
       h("input", { type: "checkbox", ".checked": voting().includes(model.name), onchange: () => toggle(model.name) }),
-      name(model.name), model.recorded_only && badge(draft.isRun ? "recorded" : model.kind),
+      name(voterLabel(model.name)), model.recorded_only && badge(draft.isRun ? "recorded" : model.kind),
     );
   const hasOutside = models.some((model) => model.recorded_only);
   return card(["Models that vote", more.length > 0 && select("Add", [["", "a model…"], ...more], "", toggle)],
     h("div.controls", models.filter(isShown).map(box)),
     draft.isRun
       ? hasOutside && caveats("A recorded model cannot vote on new questions.")
-      : !hasOutside && caption(prose("These are free. Start the server with `OPENAI_API_KEY` or `ANTHROPIC_API_KEY` for more.")),
+      : modelsHint(missing, hasOutside),
   );
 }
 
@@ -104,13 +125,15 @@ export function settingsCard(draft) {
   const words = find.toLowerCase().match(/\S+/g);
   const set = (changes) => Object.assign(draft, changes) && refresh();
   const sectionOf = ({ setting }) => setting.split(".")[0];
-  const matches = (each) => words.every((word) => `${each.setting} ${each.description}`.toLowerCase().includes(word));
+  const labels = labelsIn(draft);
+  const matches = ({ setting, description }) =>
+    words.every((word) => `${labels.get(setting)} ${setting} ${description}`.toLowerCase().includes(word));
   draft.touched = new Set([...(draft.touched ?? []), ...Object.keys(draft.settings)]);
   const found = words || section
     ? settings.filter((each) => (words ? matches(each) : sectionOf(each) === section)).map((each) => each.setting)
     : [...featured, ...draft.touched];
   const shown = [...new Set([...found, draft.error?.field])].flatMap((id) => settings.filter((x) => x.setting === id));
-  const sections = [...new Set(settings.map(sectionOf))].map((each) => [each, format.words(each)]);
+  const sections = [...new Set(settings.map(sectionOf))].map((each) => [each, sectionLabel(each)]);
   const search = h("input", {
     type: "search", ".value": find, placeholder: `${settings.length} settings`, oninput: (e) => set({ find: e.target.value }),
   });

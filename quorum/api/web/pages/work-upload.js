@@ -2,9 +2,10 @@
 
 import { apiUrl, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { adjust, current, refresh } from "../lib/route.js";
-import { alarm, button, caption, folded, prose } from "../parts/basics.js";
-import { jobList, whenEnded } from "../parts/jobs.js";
+import { refresh } from "../lib/route.js";
+import { button, caption, folded } from "../parts/basics.js";
+import { failure, whenEnded } from "../parts/jobs.js";
+import { awaitBase } from "./work-draft.js";
 import { entry } from "./work-form.js";
 
 const MAX_MIB = 512;
@@ -22,30 +23,35 @@ const OPTIONS = {
   source: ["Source of texts", "The author or publisher, if the rows name none."],
   max_lost_pct: ["Bad rows, %", "Share of a file's rows that may be dropped; 1 by default."],
 };
-const upload = { files: [], options: {}, sending: null, sentence: "" };
+const upload = { files: [], options: {}, sending: null, isBusy: false, sentence: "" };
 
 async function importFiles(files) {
-  if (!files.length || upload.sending) return;
+  if (!files.length) return;
+  if (upload.isBusy) {
+    upload.sentence = `${files[0].name} was not imported, because other files still are. Wait for them, or cancel.`;
+    return refresh();
+  }
   const [body, sending] = [new Blob(files), new AbortController()];
-  Object.assign(upload, { files, sending, sentence: "" });
-  refresh();
+  Object.assign(upload, { files, sending, isBusy: true, sentence: "" });
   try {
     if (body.size > MAX_MIB * 2 ** 20) throw new Error(`This is over ${MAX_MIB} MiB; import it in a terminal.`);
     const named = { file: files.map((file) => file.name), size: files.slice(0, -1).map((file) => file.size) };
-    const job = await send("POST", apiUrl("/archives", { ...named, ...upload.options }), { body, signal: sending.signal });
-    upload.sending = null;
-    const base = await whenEnded(job);
-    if (base) upload.options = {};
-    if (base && current().page === "new") adjust({ base });
+    await awaitBase(async () => {
+      const job = await send("POST", apiUrl("/archives", { ...named, ...upload.options }), { body, signal: sending.signal });
+      upload.sending = null;
+      const base = await whenEnded(job);
+      if (base) upload.options = {};
+      return base;
+    });
   } catch (error) {
-    const sentence = sending.signal.aborted ? "" : error.message.replace(/uploads\/[\w-]+\//g, "");
-    Object.assign(upload, { sending: null, sentence });
+    upload.sentence = sending.signal.aborted ? "" : error.message.replace(/uploads\/[\w-]+\//g, "");
   }
+  Object.assign(upload, { sending: null, isBusy: false });
   refresh();
 }
 
-export function uploadArea(jobs) {
-  const { files, options, sending, sentence } = upload;
+export function uploadArea() {
+  const { files, options, sending, isBusy, sentence } = upload;
   const named = sentence.match(/(?<=--)[a-z-]+/g)?.map((option) => option.replaceAll("-", "_"));
   const error = { sentence, field: named?.find((id) => Object.hasOwn(OPTIONS, id)) };
   const option = (id) => {
@@ -57,7 +63,7 @@ export function uploadArea(jobs) {
     importFiles([...(event.dataTransfer ?? event.target).files]);
     event.target.value = ""; // so that the same file can be chosen again
   }
-  const again = files.length > 0 && h("div.controls", button("Import again", () => importFiles(files)));
+  const again = files.length > 0 && h("div.controls", button("Import again", () => upload.isBusy || importFiles(files), { disabled: isBusy }));
   return [
     h("label.drop", { ondrop: take, ondragover: (event) => event.preventDefault() },
       h("input", { type: "file", multiple: true, onchange: take }),
@@ -66,8 +72,7 @@ export function uploadArea(jobs) {
     ),
     sending && h("div.controls", { key: "sending" },
       caption("Sending…"), h("progress", { "aria-label": "Upload" }), button("Cancel", () => sending.abort())),
-    sentence && (error.field ? [option(error.field), again] : alarm(prose(sentence))),
-    jobList(jobs),
+    sentence && (error.field ? [option(error.field), again] : failure(sentence)),
     folded("Options of the import",
       h("div.settings", Object.keys(OPTIONS).filter((id) => id !== error.field).map(option)), !error.field && again),
   ];

@@ -1,23 +1,24 @@
-// Drafts a book from data, a book or a run, and replays, saves or starts it. The server checks the draft after each
-// change, and answers with the command line of each action.
+// Drafts a book from data, a book or a run, and replays, sweeps, saves or starts it. Each button shows its command line.
 
 import { apiUrl, get, post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { adjust, current, refresh, url } from "../lib/route.js";
-import { alarm, button, caption, card, folded, heading, prose, select } from "../parts/basics.js";
-import { checkServer, may, server } from "../parts/frame.js";
-import { bookChoices, bookPicker } from "../parts/glance.js";
-import { commandLine, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
+import * as format from "../lib/format.js";
+import { adjust, current, go, refresh, url } from "../lib/route.js";
+import { button, caption, card, folded, heading, prose, select } from "../parts/basics.js";
+import { canKeep, checkServer, may, server } from "../parts/frame.js";
+import { bookChoices } from "../parts/glance.js";
+import { commandLine, failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { equityCard, metricsTable, overlayOf, settingsTable } from "../parts/overlay.js";
-import { entry, modelsCard, ruleCard, settingsCard, subjectOf } from "./work-form.js";
+import { actionButton, changed, check, draftOf, isArriving, requestOf, reset, startFrom } from "./work-draft.js";
+import { entry, labelsIn, modelsCard, ruleCard, settingsCard, subjectOf } from "./work-form.js";
+import { sweepCard, variedIn } from "./work-sweep.js";
+import { tickerForm } from "./work-ticker.js";
 import { uploadArea } from "./work-upload.js";
 
-const ACTIONS = { replay: "Replay", estimate: "Estimate cost", save: "Save as book", paper: "Start on paper" };
+const ACTIONS = { replay: "Replay", sweep: "Sweep", estimate: "Estimate cost", save: "Save as book", paper: "Start on paper" };
+const OWN_FIELDS = { name: "Name", start: "From", end: "Until", max_usd: "Spend at most, USD" };
 const COMPARED = 4;
-/** By base: what the user has typed, and the server's last answer to it. */
-const drafts = new Map();
-const canKeep = () => server.has_workspace && may("work");
-addEventListener("focus", () => drafts.forEach((draft) => (draft.isStale = true))); // a file may have been edited
+const bringsData = (job) => job.action === "import" || job.action === "download";
 
 export async function newPage({ base }) {
   if (!canKeep()) {
@@ -25,91 +26,80 @@ export async function newPage({ base }) {
     return heading("New run", may("work") ? how : "This login may not start work.");
   }
   const jobs = await latestJobs();
-  const { archives, books } = await get("/workspace");
-  const bases = [...archives, ...books];
-  if (!base && bases.length) adjust({ base: (base = bases[0]) });
-  const data = card("Data",
-    base && select("Start from", bases, base, (chosen) => adjust({ base: chosen })),
-    uploadArea(jobs.filter((job) => job.action === "import" && (job.status === "running" || job.result === base))),
+  const workspace = await get("/workspace");
+  const bases = [
+    ...workspace.archives.map((path) => [path, `Data: ${path.replace(/^(archives|out)\/|(?<!^runs)\/archive$/g, "")}`]),
+    ...workspace.books.map((path) => [path, `Book: ${path.replace(/\.yaml$/, "")}`]),
+  ];
+  if (!base && bases.length && !current().base) adjust({ base: (base = bases[0][0]) });
+  const data = () => card("Data",
+    bases.length > 0 && select("Start from", bases, current().base, startFrom),
+    tickerForm(workspace),
+    uploadArea(),
+    jobList(jobs.filter((job) => bringsData(job) && (job.status === "running" || job.result === base))),
   );
   return [
     heading("New run", "Choose data, a rule and voters. Each try is kept as a book and a run."),
-    base ? await workbench(base, jobs, data) : data,
+    base ? await workbench(draftOf(base, false), jobs, data, workspace.missing) : data(),
   ];
 }
 
 export async function whatIfPage({ book }) {
-  if (!book) return heading("What if", "A what-if replays a finished run, and this server has none.");
+  if (!book) {
+    const first = canKeep() && h("a.button", { href: "#/new" }, "Start a run");
+    return heading("What if", "A what-if replays a finished run, and this server has none.", first);
+  }
+  function choose(chosen) {
+    go({ book: chosen });
+    changed();
+  }
   return [
     heading("What if", "Replay a run's inputs with other limits, models or another rule. No paid model is called.",
-      bookPicker("Run", bookChoices(server.runs)),
+      select("Run", bookChoices(server.runs), book, choose),
     ),
-    await workbench(book, canKeep() ? await latestJobs() : []),
+    await workbench(draftOf(book, true), canKeep() ? await latestJobs() : []),
   ];
 }
 
-async function workbench(base, jobs, data) {
-  if (!drafts.has(base)) drafts.set(base, { base, isRun: !data, settings: {}, fields: {}, models: null, rule: null });
-  const draft = drafts.get(base);
+async function workbench(draft, jobs, data, missing) {
   const [results] = await Promise.all([resultsCard(jobs), check(draft)]);
-  if (!draft.form) return [data, alarm(prose(draft.failure))];
+  if (!draft.form) return [data?.(), draft.failure && failure(draft.failure)];
   const sentence = draft.failure || draft.form.errors.replay;
   const known = [...draft.form.options.settings.map((each) => each.setting), ...Object.keys(draft.settings)];
   draft.error = sentence && { sentence, field: subjectOf(sentence, known, Object.keys(draft.settings)) };
-  const listed = jobs.filter((job) => job.action !== "import").filter((job, i) => !i || job.status === "running");
+  const listed = jobs.filter((job) => !bringsData(job)).filter((job, i) => !i || job.status === "running");
   return h("div.bench",
-    h("div.stack", data, ruleCard(draft), modelsCard(draft), settingsCard(draft)),
-    h("div.stack", actionsCard(draft, listed), results),
+    h("div.stack", data?.(), ruleCard(draft), modelsCard(draft, missing), settingsCard(draft)),
+    h("div.stack", canKeep() && sweepCard(draft), actionsCard(draft, listed), results),
   );
 }
 
-function requestOf({ base, settings, fields: { max_usd, ...fields }, models, rule, form }) {
-  const isText = (id, text) => form.options.settings.some((each) => each.setting === id && each.choices.includes(text));
-  const valueOf = (text = "") => {
-    if (text === "true" || text === "false") return text === "true";
-    return text.trim() === "" ? null : Number.isFinite(Number(text)) ? Number(text) : text;
-  };
-  const values = Object.entries(settings).map(([id, text]) => [id, isText(id, text) ? text : valueOf(text)]);
-  return { base, settings: Object.fromEntries(values), models, rule, ...fields, max_usd: valueOf(max_usd) };
-}
-
-async function check(draft) {
-  const request = requestOf(draft);
-  const asked = JSON.stringify(request);
-  if (asked === draft.asked && draft.form && !draft.isStale) return;
-  if (asked !== draft.asked || !draft.form) draft.failure = "";
-  Object.assign(draft, { asked, isStale: false });
-  try {
-    draft.form = await post(apiUrl("/drafts"), request);
-  } catch (error) {
-    draft.isStale = error.isDisconnected;
-    if (error.isDisconnected) throw error;
-    draft.failure = error.message;
-  }
-}
-
 function actionsCard(draft, jobs) {
-  const { form: { commands, errors, name }, fields, error, isRun, isBusy } = draft;
-  const own = (id, label, more) =>
-    entry({ id, label, value: fields[id] ?? "", error, onset: (text) => (fields[id] = text), ...more });
+  const { form: { commands, errors, name, swept }, fields, error, isRun, isBusy } = draft;
+  const own = (id, more) =>
+    entry({ id, label: OWN_FIELDS[id], value: fields[id] ?? "", error, onset: (text) => (fields[id] = text), ...more });
   const isPaid = "estimate" in commands || Boolean(fields.max_usd);
-  const offered = ["replay", isPaid && "estimate", canKeep() && "save", !isRun && "paper"].filter(Boolean);
+  const offered = [variedIn(draft).length > 0 && "sweep", "replay", isPaid && "estimate", canKeep() && "save", !isRun && "paper"]
+    .filter(Boolean);
   const spending = may("spend")
     ? "Answers are recorded, so each is paid for once. Without an amount, only recorded answers vote."
     : "This login may not spend, so only recorded answers vote. `quorum ops token --link --scope spend` allows it.";
-  return card(["Run", button("Reset", () => drafts.delete(draft.base) && refresh())],
+  const labelOf = (action) => (action === "sweep" && swept ? `Sweep ${format.plural(swept, "run")}` : ACTIONS[action]);
+  const wrong = error?.field && (OWN_FIELDS[error.field] ?? labelsIn(draft).get(error.field));
+  return card(["Run", button("Reset", () => reset(draft))],
     h("div.entries",
-      canKeep() && own("name", "Name", { placeholder: name }),
-      !isRun && [own("start", "From", { type: "date" }), own("end", "Until", { type: "date" })],
+      canKeep() && own("name", { placeholder: offered[0] === "sweep" ? commands.sweep?.split("/").at(-1) : name }),
+      !isRun && [own("start", { type: "date" }), own("end", { type: "date" })],
     ),
-    isPaid && own("max_usd", "Spend at most, USD", { about: spending, disabled: !may("spend"), inputmode: "decimal" }),
+    isPaid && own("max_usd", { about: spending, disabled: !may("spend"), inputmode: "decimal" }),
     h("div.controls",
-      offered.map((action, i) => button(ACTIONS[action], () => start(draft, action),
-        { key: action, class: !i && "primary", disabled: Boolean(isBusy || errors.replay) })),
+      offered.map((action, i) => actionButton(draft, labelOf(action), () => start(draft, action),
+        { key: action, class: !i && "primary", disabled: Boolean(errors.replay || (action === "sweep" && errors.sweep)) })),
       !canKeep() && caption(isBusy ? "Replaying…" : "This server keeps the result only until it stops."),
+      !isRun && isArriving() && caption("Waiting for the new data…"),
     ),
-    error && (error.field ? caption(prose(`Correct \`${error.field}\` first.`)) : alarm(prose(error.sentence))),
-    commands.replay && commandLine(commands.replay),
+    error && (wrong ? caption("Correct ", h("b", wrong), " first.") : failure(error.sentence)),
+    commands[offered[0]] && commandLine(commands[offered[0]]),
     offered.length > 1 && folded("Commands of the other buttons", offered.slice(1).map((action) =>
       [h("h3", ACTIONS[action]), commands[action] ? commandLine(commands[action]) : caption(prose(errors[action]))])),
     jobList(jobs),
@@ -117,11 +107,11 @@ function actionsCard(draft, jobs) {
 }
 
 async function start(draft, action) {
-  if (draft.isBusy) return; // a double click must not pay twice
-  const [{ base, isRun }, { page }, request] = [draft, current(), requestOf(draft)];
-  const show = (route) => current().page === page && location.assign(url(route));
-  Object.assign(draft, { isBusy: true, failure: "" });
-  refresh();
+  const [{ base, isRun }, before, request] = [draft, current(), requestOf(draft)];
+  const isStillHere = () => ["page", "base", "book"].every((part) => current()[part] === before[part]);
+  const show = (route) => isStillHere() && location.assign(url(route));
+  Object.assign(draft, { isBusy: true, failure: "" }); // from now on, a second click does nothing
+  changed();
   try {
     let result;
     if (canKeep()) {
@@ -134,6 +124,7 @@ async function start(draft, action) {
     await checkServer();
     if (result && draft.fields.name === request.name) delete draft.fields.name;
     if (result && action === "save") show({ page: "new", base: result });
+    if (result && action === "sweep") show({ page: "study", study: result });
     if (result && action === "replay" && isRun) show({ page: "compare", runs: `${base},${result}` });
   } catch (error) {
     draft.failure = error.message;

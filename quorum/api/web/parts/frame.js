@@ -1,6 +1,6 @@
 // What surrounds every page: the navigation, the user, and the banner that says when figures cannot be trusted.
 
-import { forget, get, isLive, post } from "../lib/api.js";
+import { forget, get, isLive, post, titles } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { current, url } from "../lib/route.js";
@@ -15,6 +15,7 @@ let answeredAt = Date.now();
 /** Who is logged in and which books there are, as of the last check. */
 export const server = { me: null, live: [], runs: [], isLost: false };
 export const may = (scope) => server.me.scopes.includes(scope);
+export const canKeep = () => server.has_workspace && may("work");
 
 /** Return what is at stake in a book. A live book's words are the server's, and so those of the terminal. */
 export function moneyOf(book) {
@@ -28,7 +29,13 @@ export async function checkServer() {
     const { revision: known, runs, studies } = server;
     const listing = get("/books", { known }, PATIENCE_MS);
     const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), listing]);
-    if (books.revision !== known) forget(); // a run may have been replaced
+    if (books.revision !== known) {
+      forget(); // a run may have been replaced
+      titles.clear();
+      for (const [id, { label }] of [...books.runs.map((run) => [run.id, run]), ...Object.entries(books.studies)]) {
+        if (label.title) titles.set(id, label.title);
+      }
+    }
     const wasLost = server.isLost;
     Object.assign(server, books, books.revision === known && { runs, studies }, { me, isLost: false });
     answeredAt = Date.now();

@@ -6,7 +6,9 @@ import { refresh, url } from "../lib/route.js";
 import { alarm, badge, button, caption, caveats, folded, name, prose, table } from "./basics.js";
 
 const POLL_MS = 250;
-const LABELS = { import: "Import", estimate: "Estimate", replay: "Replay", save: "Book", paper: "Paper book" };
+const LABELS = {
+  import: "Import", download: "Download", estimate: "Estimate", replay: "Replay", sweep: "Sweep", save: "Book", paper: "Paper book",
+};
 const TONES = { running: "info", done: "good", failed: "bad" };
 const isUnderWay = (job) => job?.status === "running" && !job.result;
 /** Jobs whose errors this tab shows at their fields. */
@@ -42,6 +44,13 @@ export function commandLine(text) {
   return h("div.command", h("pre", words), navigator.clipboard && button("Copy", copy));
 }
 
+/** Show why something failed. If an extra is missing, the command that installs it can be copied. */
+export function failure(sentence) {
+  const [, module, command] = sentence.match(/^([\w.-]+) is not installed; run (.+)$/) ?? [];
+  if (!command) return alarm(prose(sentence));
+  return [alarm("This needs ", h("code", module), ". Install it in a terminal, then try again:"), commandLine(command)];
+}
+
 export const jobList = (jobs) => jobs.length > 0 && h("ul.items", jobs.map(jobItem));
 
 /** Show the main columns of the table that `quorum models record --estimate` prints, and its remarks. */
@@ -69,9 +78,11 @@ function jobItem(job) {
   const notes = lines(/^\W*note +(.*?)( \(--\S+\))?$/);
   return h("li.group", { key: id },
     h("div.bar",
-      h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status])),
+      h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status]),
+        isUnderWay(job) && progress > 0 && h("span.caption", ` ${Math.floor(100 * progress)} %`)),
       h("div.controls",
         action === "replay" && result && h("a.button", { href: url({ page: "result", book: result }) }, "Open"),
+        action === "sweep" && result && h("a.button", { href: url({ page: "study", study: result }) }, "Open"),
         isTrading && button("Watch", watch),
         status === "running" && button(isTrading ? "Stop" : "Cancel", cancel, { key: "cancel" }),
       ),
@@ -81,7 +92,7 @@ function jobItem(job) {
     facts && caption(facts),
     caveats(lines(/^\W*quorum: warning: (.*)/)),
     notes.length > 0 && caption(`Notes: ${notes.join("; ")}.`),
-    error && alarm(prose(error)),
+    error && failure(error),
     action === "estimate" && status === "done" && costs(output),
     folded("Command and output", commandLine(job.command), printed),
   );

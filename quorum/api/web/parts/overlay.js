@@ -3,6 +3,7 @@
 import { bookName, get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
+import { labelsOf } from "../lib/labels.js";
 import { url } from "../lib/route.js";
 import { card, caveats, folded, legend, name, table } from "./basics.js";
 import { chart } from "./chart.js";
@@ -61,8 +62,9 @@ export function settingsTable({ ids, settings }) {
     const text = new Set(values.map(short)).size === new Set(values).size ? short(values[n]) : values[n];
     return h(values[n] === values[0] ? "span.cut" : "b.cut", { title: values[n] }, plain(text));
   }
-  const breakable = ([path]) => h("code", path.split(/(?<=[._])/).map((piece) => [piece, h("wbr")]));
-  return rows.length > 0 && table("Settings by run", rows, { Setting: breakable, ...byRun(ids, cell) });
+  const labels = labelsOf(Object.keys(settings));
+  const label = ([path]) => h("span", { title: path }, labels.get(path));
+  return rows.length > 0 && table("Settings by run", rows, { Setting: label, ...byRun(ids, cell) });
 }
 
 /** Turn a value that may be JSON into words, such as "limit max_position_pct, value 10". */

@@ -1,0 +1,43 @@
+// The settings in which runs differ, as columns of their table. The table is drawn without waiting for them.
+
+import { get } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { labelsOf } from "../lib/labels.js";
+import { adjust, refresh } from "../lib/route.js";
+import { folded } from "../parts/basics.js";
+import { server } from "../parts/frame.js";
+
+const SHOWN = 3;
+let [revision, known] = [null, { places: new Map(), settings: {} }];
+
+function load() {
+  if (revision === server.revision || server.runs.length < 2) return;
+  const asked = (revision = server.revision);
+  get("/settings").then(({ runs, settings }) => {
+    if (asked !== revision) return;
+    const wasEmpty = !Object.keys(known.settings).length;
+    known = { places: new Map(runs.map((id, n) => [id, n])), settings };
+    if (!wasEmpty || Object.keys(settings).length) refresh();
+  }, () => asked === revision && (revision = null));
+}
+
+export function settingValue(value) {
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  return typeof value === "number" ? format.exact(value) : h("bdi", value ?? "–");
+}
+
+/** Return the columns by heading, and the list that chooses them. `taken` are the table's other headings. */
+export function settingColumns(route, taken) {
+  load();
+  const { places, settings } = known;
+  const paths = server.runs.length < 2 ? [] : Object.keys(settings);
+  const labels = labelsOf(paths, taken);
+  const shown = route.columns?.split(",").filter((path) => labels.has(path)) ?? paths.slice(0, SHOWN);
+  const column = (path) => [labels.get(path), { value: (run) => settings[path][places.get(run.id)], show: settingValue }];
+  const toggle = (path) => adjust({ columns: paths.filter((each) => shown.includes(each) !== (each === path)).join() || "none" });
+  const box = (path) => h("label.choice", { key: path },
+    h("input", { type: "checkbox", ".checked": shown.includes(path), onchange: () => toggle(path) }), labels.get(path));
+  const summary = `Columns for settings that differ: ${shown.length} of ${paths.length} shown`;
+  return [Object.fromEntries(shown.map(column)), paths.length > 0 && folded(summary, h("div.controls", paths.map(box)))];
+}

@@ -1,0 +1,103 @@
+// A draft is what the user has chosen for one base: data, a book or a run. The server checks it after each change, and
+// answers with its form. A button may act only while that answer is for exactly what the page shows.
+
+import { apiUrl, post } from "../lib/api.js";
+import { PARAMETER } from "../lib/labels.js";
+import { adjust, current, refresh } from "../lib/route.js";
+import { button } from "../parts/basics.js";
+
+const drafts = new Map();
+/** Files or a ticker that are on their way to become the base. */
+let arrival = null;
+
+export function draftOf(base, isRun) {
+  if (!drafts.has(base)) drafts.set(base, { base, isRun, settings: {}, vary: {}, fields: {}, models: null, rule: null });
+  return drafts.get(base);
+}
+
+export function reset(draft) {
+  drafts.delete(draft.base);
+  changed();
+}
+
+export const chosenRule = ({ rule, form: { options } }) => options.rules.find(({ name }) => name === (rule ?? options.rule));
+
+export function requestOf(draft) {
+  const { base, settings, vary, fields: { max_usd, ...fields }, models, rule, form } = draft;
+  // The fields of the previous rule can still be edited while the form of the next one is loading.
+  const applies = ([id]) => !id.startsWith(PARAMETER) || chosenRule(draft).parameters.some(({ setting }) => setting === id);
+  const isText = (id, text) => form.options.settings.some((each) => each.setting === id && each.choices.includes(text));
+  const valueOf = (text = "") => {
+    if (text === "true" || text === "false") return text === "true";
+    return text.trim() === "" ? null : Number.isFinite(Number(text)) ? Number(text) : text;
+  };
+  const listOf = (text) => text.trim().replace(/\s+(to|by)\s+/g, ":").replace(/[\s,]+/g, ",").replace(/,$/, "");
+  const sent = (typed, convert) =>
+    Object.fromEntries(Object.entries(typed).filter(applies).map(([id, text]) => [id, convert(text, id)]));
+  return {
+    base, models, rule, ...fields, max_usd: valueOf(max_usd), vary: sent(vary, listOf),
+    settings: sent(settings, (text, id) => (isText(id, text) ? text : valueOf(text))),
+  };
+}
+
+/** Have the server check a draft, unless it already has. An answer that a later question has overtaken is dropped. */
+export async function check(draft) {
+  const request = requestOf(draft);
+  const asked = JSON.stringify(request);
+  if (asked === draft.asked && draft.form && !draft.isStale) return draft.checking;
+  if (asked !== draft.asked || !draft.form) draft.failure = "";
+  const accept = (answer) => draft.checking === checking && Object.assign(draft, answer);
+  const checking = post(apiUrl("/drafts"), request).then(
+    (form) => accept({ form, answered: asked }),
+    (error) => {
+      accept({ answered: null, ...(error.isDisconnected ? { isStale: true } : { failure: error.message }) });
+      if (error.isDisconnected) throw error;
+    },
+  );
+  Object.assign(draft, { asked, checking, isStale: false });
+  return checking;
+}
+
+/** Return whether a draft is the one that the user has chosen, and the server has checked it as it is now. */
+export function isReady(draft) {
+  const { page, base, book } = current();
+  const isChosen = draft.isRun ? page === "what-if" && book === draft.base : page === "new" && base === draft.base && !arrival;
+  return isChosen && drafts.get(draft.base) === draft && !draft.isBusy && draft.answered === JSON.stringify(requestOf(draft));
+}
+
+/** Build a button that acts on a draft. It is disabled from any change until the page is drawn for that change. */
+export const actionButton = (draft, label, act, { disabled, ...options }) =>
+  button(label, () => isReady(draft) && act(), { ...options, "data-acts": true, disabled: disabled || !isReady(draft) });
+
+function hold() {
+  for (const each of document.querySelectorAll("[data-acts]")) each.disabled = true;
+}
+
+/** Draw the page again after a change of a draft. */
+export function changed() {
+  hold();
+  refresh();
+}
+
+export const isArriving = () => arrival !== null;
+
+export function startFrom(base) {
+  arrival = null;
+  hold();
+  adjust({ base });
+}
+
+/** Start from the base that `fetchBase` returns, unless the user has chosen another one meanwhile. */
+export async function awaitBase(fetchBase) {
+  const own = (arrival = {});
+  changed();
+  try {
+    const base = await fetchBase();
+    if (base && arrival === own && current().page === "new") startFrom(base);
+  } finally {
+    if (arrival === own) arrival = null;
+  }
+}
+
+addEventListener("hashchange", hold);
+addEventListener("focus", () => drafts.forEach((draft) => (draft.isStale = true))); // a file may have been edited

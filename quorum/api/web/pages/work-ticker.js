@@ -1,0 +1,60 @@
+// Downloads a stock or a coin, and writes a book for it. With models, their news is downloaded too; none is asked yet.
+
+import { apiUrl, post } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { refresh } from "../lib/route.js";
+import { button, caption, folded, name, select } from "../parts/basics.js";
+import { failure, whenEnded } from "../parts/jobs.js";
+import { awaitBase } from "./work-draft.js";
+import { entry, modelsHint, voterLabel } from "./work-form.js";
+
+const request = { ticker: "", start: "", end: "", models: [] };
+const state = { isBusy: false, sentence: "" };
+
+async function download(event) {
+  event.preventDefault();
+  if (state.isBusy) return;
+  Object.assign(state, { isBusy: true, sentence: "" });
+  try {
+    await awaitBase(async () => whenEnded(await post(apiUrl("/tickers"), { ...request, ticker: request.ticker.trim() })));
+  } catch (error) {
+    const isMisspelled = error.message.startsWith("body.ticker");
+    state.sentence = isMisspelled ? "Write a stock like NVDA, or a coin like SOL/USD." : error.message.replace(/^--ticker /, "");
+  }
+  state.isBusy = false;
+  refresh();
+}
+
+export function tickerForm({ ticker_models, missing }) {
+  const { models } = request;
+  const own = (id, label, more) =>
+    entry({ id: `ticker-${id}`, label, value: request[id], onset: (text) => (request[id] = text), ...more });
+  function choose(chosen) {
+    request.models = [...new Set(chosen)].filter(Boolean);
+    refresh();
+  }
+  const remove = (model) => button([name(model), " ×"], () => choose(request.models.filter((each) => each !== model)),
+    { key: model, "aria-label": `Remove ${model}` });
+  const others = ticker_models.filter((model) => !models.includes(model)).map((model) => [model, voterLabel(model)]);
+  return h("form.group", { onsubmit: download, "aria-label": "Start from a ticker" },
+    h("div.ticker",
+      own("ticker", "Ticker", { placeholder: "NVDA, BTC or SOL/USDT", required: true, autocapitalize: "characters" }),
+      h("button", { disabled: state.isBusy }, "Download"),
+    ),
+    state.sentence && failure(state.sentence),
+    folded("Period and voters of the ticker",
+      h("div.group",
+        h("div.entries", own("start", "First day", { type: "date" }), own("end", "Up to", { type: "date" })),
+        h("div.controls",
+          h("div", { key: models.join() },
+            select("Voters", [["", models.length ? "add another…" : "none"], ...others], "", (model) => choose([...request.models, model]))),
+          models.map(remove),
+        ),
+        caption(models.length
+          ? "Downloads prices and news, by default of 90 days. No model is asked until you replay with an amount to spend."
+          : "Without voters, it downloads daily prices, by default of five years, and a rule trades them."),
+        modelsHint(missing, ticker_models.some((model) => model.includes(":"))),
+      ),
+    ),
+  );
+}

@@ -1,0 +1,74 @@
+// The dialogs that name, annotate and delete runs and studies. Each is built once and lives outside the page, so no
+// refresh can change what it acts on.
+
+import { apiUrl, bookName, folderName, send } from "../lib/api.js";
+import { announce, h, patch } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { current, refresh, url } from "../lib/route.js";
+import { alarm, button, caption, field, name, prose } from "./basics.js";
+import { canKeep, checkServer } from "./frame.js";
+
+const pathOf = (id) => `/results/${encodeURIComponent(id)}`;
+
+/** Show a dialog whose main button runs `act`. It closes once that has succeeded, and otherwise says why not. */
+function ask(title, content, submit, act, other) {
+  const outcome = h("div.outcome");
+  async function onsubmit(event) {
+    event.preventDefault();
+    if (submit.disabled) return;
+    submit.disabled = true;
+    const error = await act().then(() => null, (refusal) => refusal);
+    await checkServer();
+    submit.disabled = false;
+    if (!error) dialog.close();
+    else patch(outcome, alarm(prose(error.message)));
+    if (error && !dialog.open) show();
+    refresh();
+  }
+  const cancel = button("Cancel", () => dialog.close(), { autofocus: !other });
+  const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.open || dialog.remove() },
+    h("form.stack", { onsubmit }, h("h2", name(title)), content, outcome, h("div.controls", other, cancel, submit)));
+  const show = () => document.body.appendChild(dialog).showModal();
+  if (!document.querySelector("dialog[open]")) show();
+  return dialog;
+}
+
+function edit(result) {
+  const { id, label: { title = "", note = "" } } = result;
+  const named = h("input", { ".value": title, placeholder: folderName(id), maxlength: 80, autofocus: true });
+  const noted = h("textarea", { ".value": note, rows: 4, maxlength: 2000 });
+  const headers = { "Content-Type": "application/json" };
+  const save = () =>
+    send("PUT", apiUrl(`${pathOf(id)}/label`), { headers, body: JSON.stringify({ title: named.value, note: noted.value }) });
+  const instead = button("Delete…", () => {
+    dialog.close();
+    confirmDeleting([result]);
+  }, { class: "danger apart" });
+  const dialog = ask(`Edit ${bookName(id)}`, [field("Name", named), field("Note", noted)], h("button.primary", "Save"), save, instead);
+}
+
+function confirmDeleting(results) {
+  const left = [...results];
+  async function remove() {
+    for (; left.length; left.shift()) await send("DELETE", apiUrl(pathOf(left[0].id), { written_at: left[0].written_at }));
+    announce("Deleted");
+    if (results.some(({ id }) => id === current().study)) location.assign(url({ page: "books" }));
+  }
+  const isOne = results.length === 1;
+  ask(`Delete ${isOne ? bookName(results[0].id) : format.plural(results.length, "run")}?`,
+    [
+      !isOne && h("p.subject", results.map(({ id }) => bookName(id)).join(", ")),
+      h("p", "The results are removed from the disk. This cannot be undone."),
+      caption("Books, data and paid answers are kept. The verdict on luck still counts what you have tried."),
+    ],
+    h("button.primary.danger", "Delete"), remove);
+}
+
+/** Build the button that names, annotates or deletes a run or a study, as /api/v1/books lists it. */
+export const editButton = (result) =>
+  canKeep() && button("Edit…", () => edit(result), { class: "quiet", "aria-label": `Edit ${bookName(result.id)}` });
+
+export const deleteButton = (results) =>
+  canKeep() && button(`Delete ${results.length}…`, () => confirmDeleting(results), { class: "danger", key: "delete" });
+
+export const noteOf = ({ label: { note } }) => note && h("p.remark", { dir: "auto", title: note }, note);

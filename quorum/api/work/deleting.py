@@ -1,0 +1,57 @@
+"""Deletes a finished run or study. Only files that Quorum wrote as its result go, so data and answers beside them stay.
+
+The log of trials is outside these folders, so the verdict on luck still counts what was deleted.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.reports.pages.compare import Finished
+from quorum.schemas.errors import ArchiveError
+from quorum.storage.atomic_folder import NewFolder
+from quorum.storage.cassette import is_cassette
+from quorum.storage.label import LABEL
+from quorum.storage.replay_inputs import Replayed, local_places
+from quorum.storage.rundir import BOOK, RUN_FILES, SUMMARY, RunDir
+from quorum.storage.study import STUDY_FILES, Study
+
+_RESUMING = "finished.sqlite-wal"
+"""Exists while an experiment runs, and after it was killed."""
+
+
+def delete_result(folder: Path) -> None:
+    """Delete the run or the study in a folder, and the folder if nothing else is in it.
+
+    Raises ArchiveError, and deletes nothing, if it is unfinished or irreplaceable, or if a command is writing to it.
+    """
+    check_plain(folder)
+    if (folder / BOOK).exists():
+        _check_replaceable(folder)
+        names = RUN_FILES
+    elif (folder / _RESUMING).exists():
+        raise ArchiveError(f"{folder}: is an experiment that has not ended; wait for it, or resume it")
+    else:
+        names = STUDY_FILES[Study.read(folder).kind]
+    for inner in (each for name in names for each in (folder / name, *(folder / name).glob("*")) if each.is_dir()):
+        if is_cassette(inner) or inner.name not in ("log", "failed"):
+            raise ArchiveError(f"{inner}: may hold data or answers of yours; move it out of the run first")
+    with NewFolder(folder, (*names, LABEL)) as nothing:
+        nothing.publish()
+
+
+def _check_replaceable(run: Path) -> None:
+    """Raise ArchiveError unless a run is a finished backtest whose paid answers are also kept elsewhere."""
+    inputs = Replayed.read(run)
+    if inputs is None:
+        raise ArchiveError(f"{run}: is the record of a live or paper book, which a page never deletes")
+    if not (run / SUMMARY).is_file():
+        raise ArchiveError(f"{run}: has not finished; if it failed, remove its folder in a terminal")
+    if RunDir(run).log_mode() != "full":
+        return
+    is_paid = any(each.cost_usd or each.recorded_cost_usd for each in Finished.read(run).coverage().values())
+    if is_paid and not (
+        local_places(inputs.verdicts, run) or any(map(is_cassette, local_places(inputs.cassette, run)))
+    ):
+        raise ArchiveError(f"{run}: has the only copy of answers that were paid for; remove its folder in a terminal")

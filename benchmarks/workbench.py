@@ -63,7 +63,7 @@ def _pictures(page: Page, root: Path, out: Path) -> None:
     shoot("sweep")
     page.emulate_media(color_scheme="light")
     visit(page, "what-if", book=f"run:{next(root.glob('*-sma-cross.yaml')).stem}")
-    page.get_by_label("max_position_pct").fill("10")
+    page.get_by_label("Largest position").fill("10")
     page.get_by_role("button", name="Replay", exact=True).click()
     expect(card(page, "What came of it")).to_be_visible()
     shoot("compare")

@@ -150,7 +150,7 @@ def test_many_instruments_take_few_rows(tab: Page, toy: Server, tmp_path: Path) 
         press(tab, "Show all 6")
         expect(others).to_have_text(ids[:0:-1])
         visit(tab, "books", runs=",".join(each.id for each in server.sources.all()))
-        expect(tab.locator("tr").filter(has_text=re.compile("^instruments"))).to_have_text(
+        expect(tab.locator("tr").filter(has_text=re.compile("^Instruments"))).to_have_text(
             [re.compile("7: S0.*2: ALT")]
         )
         tab.goto("about:blank")

@@ -179,7 +179,7 @@ def test_a_what_if_opens_its_comparison(page: Page, run: Path) -> None:
     page.get_by_role("combobox", name="Trade by").select_option("none")
     page.get_by_role("checkbox", name="textblob").uncheck()
     expect(card(page, "Run")).to_contain_text("quorum replay RUN --rule none --without=textblob")
-    limit = page.get_by_label("max_position_pct")
+    limit = page.get_by_label("Largest position")
     limit.fill("-1")
     expect(limit).to_have_accessible_description(re.compile("not between.*Was 25"))
     expect(page.get_by_role("button", name="Replay")).to_be_disabled()

@@ -11,15 +11,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
 
 from quorum.api.security.credentials import USUAL
+from quorum.connectors.extras import not_installed
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from tests.api.prices import daily_csv
 from tests.api.serving import serving
-from tests.browser.browsing import assert_accessible, card, press, visit, wait_until_drawn
+from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.cli.commands import EXAMPLES, quorum
+from tests.cli.tickers import sources
+from tests.patience import wait_for
 
 FILE = "text => { const data = new DataTransfer(); data.items.add(new File([text], 'TOY.csv')); return data; }"
 
@@ -66,7 +69,7 @@ def test_a_file_becomes_two_compared_runs_and_a_book(page: Page) -> None:
 
     visit(page, "what-if", book="run:first")
     page.get_by_label("Search").fill("slippage take-profit basis points")
-    page.get_by_label("venue.slippage_bps").fill("30")
+    page.get_by_label("Slippage, bps", exact=True).fill("30")
     expect(card(page, "Run")).to_contain_text("replay ./runs/first --set venue.slippage_bps=30 --out runs/first-2")
     press(page, "Replay")
     expect(card(page, "Settings that differ").get_by_role("cell")).to_have_text(["1", "30"])
@@ -127,6 +130,176 @@ def test_the_heat_map_of_a_sweep_has_each_return_in_its_cell(toy: Page) -> None:
     cells = [f"{abs(float(row['total_return_pct'])):.2f}" for row in rows]
     expect(card(toy, "Heat map").get_by_role("cell")).to_contain_text(cells)
     assert_accessible(toy)
+
+
+def test_after_the_demo_a_sweep_is_started_and_one_of_its_rows_opened(page: Page) -> None:
+    assert quorum("demo", "--days=30").code == 0
+    visit(page, "new")
+    expect(page.get_by_label("Start from")).to_have_value("out/demo/archive")
+    for label, values in (("Buy", "35 to 45 by 5"), ("Order size, % of equity", "10, 2.5")):
+        page.get_by_label("Vary", exact=True).select_option(label=label)
+        page.get_by_label(f"Values of {label}").fill(values)
+    assert_accessible(page)
+    press(page, "Sweep 6 runs")
+    fifth = card(page, "Runs").get_by_role("row").nth(5).get_by_role("cell")
+    buy, size, result = (fifth.nth(n).inner_text() for n in (1, 2, 3))
+    page.get_by_role("button", name="Open row 5").dblclick()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("sweep-row-5")
+    expect(page.locator(".tiles").first).to_contain_text(result)
+    (run,) = Path("runs").glob("*-row-*")
+    book = RunDir(run).book()
+    assert (book.strategy.settings, book.risk.order_pct) == ({"buy": float(buy)}, float(size))
+
+
+def test_runs_are_sorted_by_a_parameter_named_and_deleted(toy: Page) -> None:
+    for name, options in {"a": ["--set=strategy.with.buy=100"], "b": ["--set=strategy.with.buy=9"], "c": []}.items():
+        assert quorum("replay", "toy.yaml", *options, f"--out=runs/{name}", "--no-report").code == 0
+    visit(toy, "books")
+    names, dialog = card(toy, "Runs").get_by_role("table").get_by_role("link"), toy.get_by_role("dialog")
+    press(toy, "Buy")
+    expect(names).to_have_text(["a", "c", "b"])  # c has the rule's default, 30
+    press(toy, "Edit c")
+    dialog.get_by_label("Name").fill(HOSTILE)
+    dialog.get_by_label("Note").fill("Worth paper trading")
+    assert_accessible(toy)
+    press(dialog, "Save")
+    expect(names).to_have_text(["a", DEFUSED, "b"])
+    toy.get_by_label("Find").fill("worth")
+    expect(names).to_have_text([DEFUSED])
+    toy.get_by_label("Find").clear()
+    press(toy, "Edit a")
+    press(dialog, "Delete…")
+    press(dialog, "Cancel")
+    assert Path("runs/a").exists()
+    for name in "ab":
+        toy.get_by_label(f"Compare {name}", exact=True).check()
+    press(toy, "Delete 2…")
+    dialog.get_by_role("button", name="Delete").dblclick()
+    expect(names).to_have_text([DEFUSED])
+    expect(dialog).to_have_count(0)
+    assert [each.name for each in Path("runs").iterdir()] == ["c"]
+
+
+def run_jobs_after(code: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the process of each job begin with this code."""
+    lines = f"#!{sys.executable}", f"import runpy, sys; sys.path.append({str(EXAMPLES.parent)!r})", code
+    program = folder / "python"
+    program.write_text(
+        "\n".join([*lines, "del sys.argv[1:-1]", "runpy.run_module('quorum.cli.job', None, '__main__')"])
+    )
+    program.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(program))
+
+
+def test_a_ticker_becomes_a_run_with_and_without_voters(
+    page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    imitated = "from tests.cli.tickers import prices, stocks; stocks._from_yahoo = prices"
+    with sources(tmp_path, monkeypatch) as services:
+        run_jobs_after(imitated, tmp_path, monkeypatch)
+        page.get_by_label("Ticker", exact=True).fill("nvda")
+        page.get_by_text("Period and voters").click()
+        page.get_by_label("First day").fill("2024-03-04")
+        page.get_by_label("Up to").fill("2024-03-09")
+        page.get_by_role("button", name="Download").dblclick()
+        expect(page.get_by_label("Start from")).to_have_value("nvda.yaml")
+        assert (load_book(Path("nvda.yaml")).analysts.models, services.requests) == ((), [])
+        page.get_by_label("Voters", exact=True).select_option("finance")
+        press(page, "Download")
+        expect(page.get_by_label("Start from")).to_have_value("nvda-2.yaml")
+        press(page, "Replay")
+        expect(card(page, "Latest runs")).to_contain_text("A: nvda-2")
+    assert RunDir(Path("runs/nvda-2")).book().analysts.models == ("finance",)
+
+
+def test_a_missing_extra_shows_its_command(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    command = not_installed("yfinance", "stocks").partition("; run ")[2]
+    run_jobs_after("sys.modules['yfinance'] = None", tmp_path, monkeypatch)
+    page.get_by_label("Ticker", exact=True).fill("NVDA@yahoo")
+    press(page, "Download")
+    expect(card(page, "Data").locator(".command pre").first).to_have_text(command)
+    assert [each.name for each in tmp_path.iterdir()] == ["python"]
+
+
+class Held:
+    """Holds the requests to a URL back until they are released."""
+
+    def __init__(self, page: Page, url: str) -> None:
+        self.page, self.url, self.routes = page, url, list[Route]()
+        page.route(url, lambda route: self.routes.append(route))  # noqa: PLW0108 - Playwright marks its handlers
+
+    def wait_for(self, count: int) -> None:
+        wait_for(lambda: self.page.evaluate("true") and len(self.routes) >= count)
+
+    def release(self, index: int) -> None:
+        with self.page.expect_event("requestfinished", lambda done: done == self.routes[index].request):
+            self.routes[index].continue_()
+
+    def end(self) -> None:
+        self.page.unroute(self.url)  # which lets the waiting requests go on
+
+
+@pytest.mark.parametrize("change", ["base", "link", "drop", "rule", "setting", "reset", "run"])
+def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) -> None:
+    if change == "run":
+        assert [quorum("replay", "toy.yaml", f"--out=runs/{x}", "--no-report").code for x in "ab"] == [0, 0]
+        toy.reload()
+    visit(toy, "what-if", book="run:a") if change == "run" else visit(toy, "new", base="toy.yaml")
+    replay, started = toy.get_by_role("button", name="Replay", exact=True), list[Route]()
+    expect(replay).to_be_enabled()
+    toy.route("**/jobs", lambda route: started.append(route) if route.request.method == "POST" else route.fallback())
+    held = Held(toy, "**/archives?*" if change == "drop" else "**/drafts")
+    act, expected = {
+        "base": (lambda: toy.get_by_label("Start from").select_option("archive"), {"base": "archive"}),
+        "link": (lambda: toy.evaluate("location.hash = '#/new?base=archive'"), {"base": "archive"}),
+        "drop": (lambda: drop(toy, daily_csv(2)), {"base": "archives/toy"}),
+        "rule": (lambda: toy.get_by_label("Trade by").select_option("turtle"), {"rule": "turtle", "settings": {}}),
+        "setting": (lambda: toy.get_by_label("Order size").fill("7"), {"settings": {"risk.order_pct": 7}}),
+        "reset": (lambda: press(toy, "Reset"), {"settings": {}}),
+        "run": (lambda: toy.get_by_role("combobox", name="Run").select_option("run:b"), {"base": "run:b"}),
+    }[change]
+    act()
+    held.wait_for(1)
+    expect(replay).to_be_disabled()
+    replay.evaluate("button => button.onclick()")
+    if change == "rule":
+        toy.get_by_label("Buy", exact=True).fill("20")  # a field of the previous rule
+    held.end()
+    replay.dblclick()
+    wait_for(lambda: toy.evaluate("true") and started)
+    wait_until_drawn(toy)
+    assert [expected.items() <= (each.request.post_data_json or {}).items() for each in started] == [True]
+    started[0].fulfill(json={"status": "canceled", "action": "replay"})
+
+
+def test_an_answer_that_arrives_late_does_not_replace_a_newer_one(toy: Page) -> None:
+    visit(toy, "new", base="toy.yaml")
+    held = Held(toy, "**/drafts")
+    toy.get_by_label("Order size").fill("7")
+    held.wait_for(1)
+    toy.get_by_label("Order size").fill("8")
+    toy.get_by_role("link", name="Runs").click()  # another page does not wait for the first answer
+    expect(toy.get_by_role("heading", level=1)).to_have_text("Runs")
+    toy.go_back()
+    held.wait_for(2)
+    for index in (1, 0):
+        held.release(index)
+    held.end()
+    toy.get_by_label("Search").fill("slippage")
+    expect(toy.get_by_label("Slippage, bps", exact=True)).to_be_visible()
+    expect(card(toy, "Run").locator(".command").first).to_contain_text("order_pct=8")
+    expect(toy.get_by_role("button", name="Replay", exact=True)).to_be_enabled()
+
+
+def test_no_label_is_a_path(toy: Page) -> None:
+    visit(toy, "new", base="toy.yaml")
+    toy.get_by_label("Search").fill("e")
+    for rule in ("weekly_rsi", "heikin_ashi_cross"):
+        toy.get_by_label("Trade by").select_option(rule)
+        expect(card(toy, "Run")).to_contain_text(rule)
+        labels = toy.locator(".bench .setting:not(.varied *) > label").all_inner_texts()
+        assert len(set(labels)) == len(labels) > 150
+        assert [each for each in labels if re.search(r"[._]|\b(left|right|pct)\b", each)] == []
 
 
 @pytest.mark.nightly

@@ -116,6 +116,14 @@ def test_a_mistake_gets_one_sentence_and_leaves_nothing(
     assert (services.requests, model.requests, [*Path().glob("**/nvda*")]) == ([], [], [])
 
 
+def test_without_a_model_only_prices_are_downloaded_and_a_rule_trades(services: Services) -> None:
+    assert "--news does not apply" in refusal(*NEW, "--news", "gdelt")
+    succeed("new", "nvda.yaml", "--ticker", "NVDA", "--to", "2024-03-09", "--rule", "buy_and_hold")
+    succeed("replay", "nvda.yaml")
+    (fill,) = RunDir(RUN).events(JOURNAL, OrderFilled)
+    assert (fill.key, fill.price < 110, services.requests) == ("NVDA/USD@yahoo", True, [])
+
+
 @pytest.mark.usefixtures("services")
 def test_nothing_is_asked_about_a_period_without_news(model: Scripted) -> None:
     assert "no news about Nvidia from 2024-03-07" in refusal(*NEW, *voter(model), "--from", "2024-03-07")

@@ -24,7 +24,7 @@ const LABELS = {
   "analysts.every_min": "Ask models every, minutes",
   "analysts.on_news": "Ask models on news",
   "analysts.mask": "Hide names and dates from models",
-  "features.bar_s": "Bar length, seconds",
+  "features.bar_s": "Timeframe",
   "features.ema_fast": "Fast EMA, bars",
   "features.ema_slow": "Slow EMA, bars",
   "features.rsi": "RSI period, bars",

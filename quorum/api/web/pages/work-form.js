@@ -1,6 +1,7 @@
 // The fields of a draft: its rule, its voters and its settings, each with its help and its error.
 
 import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
 import { labelsOf, PARAMETER, ruleLabel, sectionLabel } from "../lib/labels.js";
 import { refresh } from "../lib/route.js";
 import { alarm, badge, caption, card, caveats, empty, field, name, prose, select } from "../parts/basics.js";
@@ -67,6 +68,7 @@ function settingFields(options, draft) {
       label: h("span", { title: id }, labels.get(id)),
       value: settings[id] ?? original,
       was: id in settings ? original : null,
+      spell: (text) => (type === "boolean" && text ? (text === "true" ? "yes" : "no") : text.replaceAll("_", " ")),
       choices: listed && (nullable ? ["", ...listed] : listed),
       onset: (text) => (text === original ? delete settings[id] : (settings[id] = text)),
       ...(id === "features.bar_s" && timeframeField(original)),
@@ -75,7 +77,6 @@ function settingFields(options, draft) {
 }
 
 const timeframeField = (original) => ({
-  label: "Timeframe",
   about: "Length of the bars on which the book decides. They are built from the data, so the data's bars must not be longer.",
   choices: [...new Set([Number(original), ...BAR_LENGTHS_S])].sort((a, b) => a - b).map(String),
   spell: (seconds) => format.timeframe(Number(seconds), true),

@@ -12,7 +12,8 @@ const FIXED = ["rag", "analysts.screen", "consensus.fallback"];
 export const variedIn = (draft) => Object.keys(requestOf(draft).vary);
 
 /** Return values to begin with: all choices, or five numbers around the present one. */
-function suggested({ type, choices }, value) {
+function suggested({ setting, type, choices }, value) {
+  if (setting === "features.bar_s") return [value, 2 * value, 4 * value].join(", ");
   if (type === "choice" || type === "boolean") return (type === "choice" ? choices : [false, true]).join(", ");
   const near = (factor) => (Number.isInteger(value) && (value >= 5 || type === "integer") ? Math.round(value * factor) : +(value * factor).toPrecision(3));
   return value ? [...new Set([0.6, 0.8, 1, 1.2, 1.4].map(near))].join(", ") : "";
@@ -34,7 +35,7 @@ export function sweepCard(draft) {
   const error = wrong && { field: `vary-${wrong}`, sentence: sentence.replace(`, at \`${wrong}\``, "").replaceAll(wrong, labels.get(wrong)) };
   const values = (id) => h("div.varied", { key: id },
     entry({
-      id: `vary-${id}`, label: [h("span.unseen", "Values of "), labels.get(id)], value: vary[id], error,
+      id: `vary-${id}`, label: [h("span.unseen", "Values of "), labels.get(id), id === "features.bar_s" && ", seconds"], value: vary[id], error,
       placeholder: "5 to 50 by 5", onset: (text) => (vary[id] = text),
     }),
     button("×", () => delete vary[id] && changed(), { "aria-label": `Stop varying ${labels.get(id)}` }),

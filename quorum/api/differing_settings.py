@@ -26,14 +26,18 @@ class DifferingSettings(msgspec.Struct, frozen=True):
     runs: list[str]
     settings: dict[str, list[Value]]
     """By path. The parameters of rules come first, and then the settings with the most different values."""
+    tuned: list[str]
+    """The settings that differ even between runs with the same rule and instruments."""
 
 
 def differing_settings(runs: Sequence[Source]) -> DifferingSettings:
     """Compare the books of runs. A rule's parameter is compared only among the runs whose rule has it."""
     parameters = {path: x for path, x in _parameters(runs) if len(set(x) - {None}) > 1}
     others = {path: x for path, x in _settings(runs) if len(set(x)) > 1}
-    ranked = (each for part in (parameters, others) for each in sorted(part.items(), key=lambda x: -len(set(x[1]))))
-    return DifferingSettings([run.id for run in runs], dict(ranked))
+    ranked = dict(each for part in (parameters, others) for each in sorted(part.items(), key=lambda x: -len(set(x[1]))))
+    ideas = [(run.rule, run.summary and run.summary.instruments) for run in runs]
+    tuned = [path for path, values in ranked.items() if len(set(zip(ideas, values, strict=True))) > len(set(ideas))]
+    return DifferingSettings([run.id for run in runs], ranked, tuned)
 
 
 def _settings(runs: Sequence[Source]) -> Iterator[tuple[str, list[Value]]]:

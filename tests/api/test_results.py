@@ -150,6 +150,7 @@ def test_differing_settings_have_a_rules_defaults_only_if_it_is_trusted(toy: Des
         found = toy.client.get("/api/v1/settings").json()
         assert found["runs"] == ["run:a", "run:b", "run:c", "run:d"]
         assert found["settings"] == {"strategy.with.buy": [30, 9.5, default, 35], "cash": [cash, 500, cash, cash]}
+        assert found["tuned"] == ["strategy.with.buy", "cash"]
         trust(read_code(Path("mine.py")))
 
 

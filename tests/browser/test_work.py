@@ -107,7 +107,7 @@ def test_a_timeframe_is_chosen_in_words_for_a_new_run_and_a_what_if(toy: Page) -
     toy.get_by_label("Timeframe").select_option(label="1 week")
     expect(card(toy, "Run")).to_contain_text("--set features.bar_s=604800")
     press(toy, "Replay")
-    expect(card(toy, "Settings that differ")).to_contain_text("features.bar_s")
+    expect(card(toy, "Settings that differ")).to_contain_text("Timeframe1 day1 week")
     assert RunDir(Path("runs/daily-2")).book().features.bar_s == 604_800
 
 
@@ -213,7 +213,7 @@ def test_a_ticker_becomes_a_run_with_and_without_voters(
 
 
 def test_a_missing_extra_shows_its_command(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    command = not_installed("yfinance", "stocks").partition("; run ")[2]
+    command = not_installed("yfinance", "models,news,stocks").partition("; run ")[2]
     run_jobs_after("sys.modules['yfinance'] = None", tmp_path, monkeypatch)
     page.get_by_label("Ticker", exact=True).fill("NVDA@yahoo")
     press(page, "Download")

@@ -1,5 +1,7 @@
 // Names settings as a trader would. Books and commands use their paths, such as `risk.order_pct`.
 
+import * as format from "./format.js";
+
 export const PARAMETER = "strategy.with.";
 const LABELS = {
   cash: "Starting cash",
@@ -38,7 +40,7 @@ const LABELS = {
 };
 const SECTIONS = {
   rag: "Similar trades", consensus: "Voting", analysts: "Questions to models", features: "Indicators", text: "News",
-  venue: "Costs and fills", breakers: "Circuit breakers", cash: "Cash",
+  venue: "Costs and fills", breakers: "Breakers", cash: "Cash",
 };
 const UNITS = { pct: "%", bps: "bps", atr: "ATRs", min: "minutes", s: "seconds", ms: "ms", hours: "hours", days: "days", usd: "USD" };
 const WORDS = { max: "maximum", min: "minimum", ttl: "lifetime", dedupe: "drop repeats for", chars: "characters", kelly: "Kelly" };
@@ -55,6 +57,13 @@ export function spelled(name) {
 export const sectionLabel = (section) => (Object.hasOwn(SECTIONS, section) ? SECTIONS[section] : spelled(section));
 export const ruleLabel = (rule) => (rule.includes(".") ? rule : spelled(rule));
 
+/** Return a setting's value as text. */
+export function valueLabel(path, value) {
+  if (path === "features.bar_s" && value > 0) return format.timeframe(Number(value), true);
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  return typeof value === "number" ? format.exact(value) : value ?? "–";
+}
+
 function withUnit(name) {
   const [, subject, unit] = name.match(/^(.+)_([a-z]+)$/) ?? [];
   return Object.hasOwn(UNITS, unit) ? `${spelled(subject)}, ${UNITS[unit]}` : spelled(name);
@@ -70,7 +79,7 @@ function labelOf(path) {
   if (section === "instruments" && steps.at(-1) === "shortable") return "Allow short positions";
   if (section === "breakers" && steps.length === 2) return `${spelled(steps[1])} breaker: ${steps[0].replace(/s$/, "")}`;
   const own = withUnit(steps.join("_") || section);
-  const isClear = !steps.length || ["risk", "breakers", "exits", "strategy", "venue"].includes(section);
+  const isClear = !steps.length || ["risk", "exits", "strategy", "venue"].includes(section);
   return isClear ? own : `${sectionLabel(section)}: ${own.replace(/^.(?![A-Z])/, (first) => first.toLowerCase())}`;
 }
 

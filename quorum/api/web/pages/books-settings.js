@@ -2,39 +2,35 @@
 
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { labelsOf } from "../lib/labels.js";
+import { labelsOf, valueLabel } from "../lib/labels.js";
 import { adjust, refresh } from "../lib/route.js";
-import { folded } from "../parts/basics.js";
+import { folded, name } from "../parts/basics.js";
 import { server } from "../parts/frame.js";
 
 const SHOWN = 3;
-let [revision, known] = [null, { places: new Map(), settings: {} }];
+let [revision, known] = [null, { places: new Map(), settings: {}, tuned: [] }];
 
 function load() {
   if (revision === server.revision || server.runs.length < 2) return;
   const asked = (revision = server.revision);
-  get("/settings").then(({ runs, settings }) => {
+  get("/settings").then(({ runs, settings, tuned }) => {
     if (asked !== revision) return;
     const wasEmpty = !Object.keys(known.settings).length;
-    known = { places: new Map(runs.map((id, n) => [id, n])), settings };
+    known = { places: new Map(runs.map((id, n) => [id, n])), settings, tuned };
     if (!wasEmpty || Object.keys(settings).length) refresh();
   }, () => asked === revision && (revision = null));
-}
-
-export function settingValue(value) {
-  if (typeof value === "boolean") return value ? "yes" : "no";
-  return typeof value === "number" ? format.exact(value) : h("bdi", value ?? "–");
 }
 
 /** Return the columns by heading, and the list that chooses them. `taken` are the table's other headings. */
 export function settingColumns(route, taken) {
   load();
-  const { places, settings } = known;
+  const { places, settings, tuned } = known;
   const paths = server.runs.length < 2 ? [] : Object.keys(settings);
   const labels = labelsOf(paths, taken);
-  const shown = route.columns?.split(",").filter((path) => labels.has(path)) ?? paths.slice(0, SHOWN);
-  const column = (path) => [labels.get(path), { value: (run) => settings[path][places.get(run.id)], show: settingValue }];
+  const usual = paths.length <= SHOWN ? paths : tuned.slice(0, SHOWN);
+  const shown = (route.columns?.split(",") ?? usual).filter((path) => labels.has(path));
+  const column = (path) =>
+    [labels.get(path), { value: (run) => settings[path][places.get(run.id)], show: (x) => name(valueLabel(path, x)) }];
   const toggle = (path) => adjust({ columns: paths.filter((each) => shown.includes(each) !== (each === path)).join() || "none" });
   const box = (path) => h("label.choice", { key: path },
     h("input", { type: "checkbox", ".checked": shown.includes(path), onchange: () => toggle(path) }), labels.get(path));

@@ -29,8 +29,10 @@ export async function booksPage(route) {
     `${id} ${state.instruments.map((each) => each.instrument)}`.toLowerCase().includes(find.toLowerCase());
   const oninput = ({ target }) => adjust({ find: target.value });
   const drawn = (overlay) => equityCard(overlay, "Ticked runs", settingsTable(overlay));
-  const { Run, ...others } = columns(chosen);
-  const [varying, chooser] = settingColumns(route, ["Run", ...Object.keys(others)]);
+  const fixed = columns(chosen);
+  const [varying, chooser] = settingColumns(route, Object.keys(fixed));
+  const { Strategy, Instruments, From, Days, Created, ...results } = fixed;
+  const all = { ...results, ...varying, Strategy, Instruments, From, Days, Created };
   return [
     heading("Runs", [live.length > 0 && `${format.plural(live.length, "live book")} · `, format.plural(runs.length, "run")],
       live.length > 1 && field("Live book", h("input", { type: "search", ".value": find, oninput })),
@@ -39,7 +41,7 @@ export async function booksPage(route) {
     live.filter(isFound).map(liveBook),
     runs.length > 0 && h("section.card", { key: "runs", "aria-label": "Runs" },
       live.length > 0 && h("h2", "Finished runs", moneyBadge(BACKTEST)),
-      dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: { Run, ...varying, ...others }, sort: "-Created", controls }),
+      dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: all, sort: "-Created", controls }),
       chooser),
     chosen.length > 0 && (await overlayOf(chosen).then(drawn, (error) => alarm(prose(error.message)))),
     studies.length > 0 && card("Sweeps, experiments and arenas", h("ul.items", studies.map(studyItem))),

@@ -4,14 +4,13 @@
 import { apiUrl, bookName, post, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { labelsOf } from "../lib/labels.js";
+import { labelsOf, valueLabel } from "../lib/labels.js";
 import { adjust, current, refresh, url } from "../lib/route.js";
 import { button, caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
 import { canKeep, checkServer, server } from "../parts/frame.js";
 import { failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { editButton, noteOf } from "../parts/result-label.js";
 import { dataTable } from "../parts/table.js";
-import { settingValue } from "./books-settings.js";
 
 const MAX_VALUES = 60;
 const METRICS = {
@@ -58,7 +57,7 @@ export async function studyPage(route) {
     [title, { value: (row) => row.cells[title], rank: (row) => figureIn(row.cells[title]) }]);
   const columns = Object.fromEntries(own.length ? own : [
     ["Rank", { value: (row) => row.id, left: true, show: (rank, row) => [h("span.rank", rank), open && opener(row)] }],
-    ...places.map((place) => [labels.get(place), { value: (row) => row.setting[place], show: settingValue }]),
+    ...places.map((place) => [labels.get(place), { value: (row) => row.setting[place], show: (x) => name(valueLabel(place, x)) }]),
     ...metrics.map((metric) => [METRICS[metric][0], { value: (row) => row.metrics[metric], show: METRICS[metric][1] }]),
     ...(rows.some((row) => row.note) ? [["Note", { value: (row) => row.note, left: true }]] : []),
   ]);
@@ -110,8 +109,8 @@ function heatMap(rows, labels, metrics, route, open) {
   ];
   return card(["Heat map", ...controls],
     table(`${label} by setting`, valuesOf(down).map((y) => ({ y })), Object.fromEntries([
-      [down ? `${labels.get(down)} ↓  ${labels.get(across)} →` : labels.get(across), ({ y }) => (down ? String(y) : label)],
-      ...valuesOf(across).map((x) => [`${x} `, cell(x)]), // an object would put keys that are integers first
+      [down ? `${labels.get(down)} ↓  ${labels.get(across)} →` : labels.get(across), ({ y }) => (down ? valueLabel(down, y) : label)],
+      ...valuesOf(across).map((x) => [`${valueLabel(across, x)} `, cell(x)]), // an object would put keys that are integers first
     ])),
     caption("The best is framed; × marks one that cannot win. ",
       cells.size < measured.length && "A cell is the median over the other settings."),

@@ -36,7 +36,7 @@ export function tickerForm({ ticker_models, missing }) {
   const remove = (model) => button([name(model), " ×"], () => choose(request.models.filter((each) => each !== model)),
     { key: model, "aria-label": `Remove ${model}` });
   const others = ticker_models.filter((model) => !models.includes(model)).map((model) => [model, voterLabel(model)]);
-  return h("form.group", { onsubmit: download, "aria-label": "Start from a ticker" },
+  return h("form.group", { onsubmit: download },
     h("div.ticker",
       own("ticker", "Ticker", { placeholder: "NVDA, BTC or SOL/USDT", required: true, autocapitalize: "characters" }),
       h("button", { disabled: state.isBusy }, "Download"),

@@ -3,7 +3,7 @@
 import { bookName, get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { labelsOf } from "../lib/labels.js";
+import { labelsOf, valueLabel } from "../lib/labels.js";
 import { url } from "../lib/route.js";
 import { card, caveats, folded, legend, name, table } from "./basics.js";
 import { chart } from "./chart.js";
@@ -58,9 +58,9 @@ export function metricsTable({ ids, metrics }, isShort) {
 export function settingsTable({ ids, settings }) {
   const rows = Object.entries(settings);
   const short = (value) => value.replace(/\.py \(\w+\)$/, ""); // a digest only where it is what differs
-  function cell([, values], n) {
+  function cell([path, values], n) {
     const text = new Set(values.map(short)).size === new Set(values).size ? short(values[n]) : values[n];
-    return h(values[n] === values[0] ? "span.cut" : "b.cut", { title: values[n] }, plain(text));
+    return h(values[n] === values[0] ? "span.cut" : "b.cut", { title: values[n] }, plain(valueLabel(path, text)));
   }
   const labels = labelsOf(Object.keys(settings));
   const label = ([path]) => h("span", { title: path }, labels.get(path));

@@ -145,7 +145,7 @@ def test_after_the_demo_a_sweep_is_started_and_one_of_its_rows_opened(page: Page
     buy, size, result = (fifth.nth(n).inner_text() for n in (1, 2, 3))
     page.get_by_role("button", name="Open row 5").dblclick()
     expect(page.get_by_role("heading", level=1)).to_contain_text("sweep-row-5")
-    expect(page.locator(".tiles").first).to_contain_text(result)
+    expect(page.locator("main")).to_contain_text(result)
     (run,) = Path("runs").glob("*-row-*")
     book = RunDir(run).book()
     assert (book.strategy.settings, book.risk.order_pct) == ({"buy": float(buy)}, float(size))

@@ -45,8 +45,6 @@ const SECTIONS = {
 const UNITS = { pct: "%", bps: "bps", atr: "ATRs", min: "minutes", s: "seconds", ms: "ms", hours: "hours", days: "days", usd: "USD" };
 const WORDS = { max: "maximum", min: "minimum", ttl: "lifetime", dedupe: "drop repeats for", chars: "characters", kelly: "Kelly" };
 const CAPITALS = /^(adx|amd|atr|dca|ema|macd|rsi|sma|vwap)$/;
-/** Steps through the operators of a formula, which mean nothing to a reader. */
-const OPERANDS = new Set(["left", "right", "of", "over"]);
 
 /** Turn `rsi_reversion` into "RSI reversion". */
 export function spelled(name) {
@@ -72,10 +70,7 @@ function withUnit(name) {
 function labelOf(path) {
   if (Object.hasOwn(LABELS, path)) return LABELS[path];
   const [section, ...steps] = path.split(".");
-  if (path.startsWith(PARAMETER)) {
-    const [, first, ...inner] = steps;
-    return withUnit([first, ...inner.filter((step) => !OPERANDS.has(step)), ...(OPERANDS.has(inner.at(-1)) ? ["constant"] : [])].join("_"));
-  }
+  if (path.startsWith(PARAMETER)) return withUnit(steps.slice(1).join("_"));
   if (section === "instruments" && steps.at(-1) === "shortable") return "Allow short positions";
   if (section === "breakers" && steps.length === 2) return `${spelled(steps[1])} breaker: ${steps[0].replace(/s$/, "")}`;
   const own = withUnit(steps.join("_") || section);

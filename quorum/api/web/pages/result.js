@@ -6,6 +6,7 @@ import { adjust, refresh, url } from "../lib/route.js";
 import { caveats, heading, moneyBadge, name, part } from "../parts/basics.js";
 import { moneyOf, server } from "../parts/frame.js";
 import { bookChoices, bookPicker } from "../parts/glance.js";
+import { editButton, noteOf } from "../parts/result-label.js";
 import { bookOf, resultCards, resultOverview } from "../parts/results.js";
 import { instrumentsTable, readTrades, tradesTable } from "../parts/trades.js";
 import { frictionsCard } from "./book-frictions.js";
@@ -27,7 +28,9 @@ export async function resultPage({ book }) {
       server.runs.length > 1 && h("div.roomy", bookPicker("Run", bookChoices(server.runs))),
       h("a.button", { href: url({ page: "book", book }) }, "Chart and trades"),
       run.has_report && h("a.button", { href: apiUrl(bookPath(book, "report")), download: true }, "Download the report"),
+      h("div.roomy", editButton(run)),
     ),
+    noteOf(run),
     caveats(logCaveats(book, sheet).filter((each) => !run.summary.caveats.includes(each))),
     resultOverview(sheet),
     instrumentsTable(trades, facts, sheet.unrealised),

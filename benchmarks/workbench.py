@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import argparse
 import shutil
-import subprocess
-import sys
 import time
 from pathlib import Path
 from statistics import median
@@ -51,17 +49,21 @@ def _pictures(page: Page, root: Path, out: Path) -> None:
 
     _replay(page, 3, "donchian_breakout")
     shoot("new")
-    vary = "--vary=strategy.with.buy=20:45:5", "--vary=strategy.with.leave=50:70:5", "--workers=1"
-    command = [sys.executable, "-m", "quorum.cli", "sweep", next(root.glob("*-rsi-reversion.yaml")).name, *vary]
-    subprocess.run(command, cwd=root, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - our own command
-    visit(page, "books", runs=",".join(f"run:{each.stem}" for each in sorted(root.glob("*.yaml"))))
-    expect(sweep := page.get_by_role("link", name="-sweep")).to_be_visible()
-    shoot("runs")
-    sweep.click()
+    runs = ",".join(f"run:{each.stem}" for each in sorted(root.glob("*.yaml")))
+    page.get_by_label("Trade by").select_option("rsi_reversion")
+    for label, values in (("Buy", "20 to 45 by 5"), ("Leave", "50 to 70 by 5")):
+        page.get_by_label("Vary", exact=True).select_option(label=label)
+        page.get_by_label(f"Values of {label}").fill(values)
+    page.get_by_role("button", name="Sweep 30 runs").click()
     page.emulate_media(color_scheme="dark")
     expect(card(page, "Heat map")).to_be_visible()
     shoot("sweep")
+    page.get_by_role("button", name="Open row 1", exact=True).click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("row-1")
     page.emulate_media(color_scheme="light")
+    visit(page, "books", runs=runs)
+    expect(page.get_by_role("button", name="Buy", exact=True)).to_be_visible()
+    shoot("runs")
     visit(page, "what-if", book=f"run:{next(root.glob('*-sma-cross.yaml')).stem}")
     page.get_by_label("Largest position").fill("10")
     page.get_by_role("button", name="Replay", exact=True).click()

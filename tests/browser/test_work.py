@@ -191,6 +191,24 @@ def run_jobs_after(code: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(sys, "executable", str(program))
 
 
+def test_a_sweep_shows_its_progress_and_is_canceled(toy: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    never_ends = (
+        "import time; from quorum.storage import trial_log; trial_log.record_trials = lambda _: time.sleep(1e6)"
+    )
+    run_jobs_after(never_ends, tmp_path, monkeypatch)
+    before = set(tmp_path.rglob("*"))
+    visit(toy, "new", base="archive")
+    toy.get_by_label("Vary", exact=True).select_option(label="Buy")
+    toy.get_by_label("Values of Buy").fill("30, 30")
+    expect(toy.get_by_label("Values of Buy")).to_have_attribute("aria-invalid", "true")
+    toy.get_by_label("Values of Buy").fill("30 40")
+    press(toy, "Sweep 2 runs")
+    expect(toy.get_by_role("progressbar")).to_have_attribute("value", re.compile(r"0\.5|1"))
+    press(toy, "Cancel")
+    expect(card(toy, "Run")).to_contain_text("canceled")
+    assert set(tmp_path.rglob("*")) == before
+
+
 def test_a_ticker_becomes_a_run_with_and_without_voters(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -241,6 +259,7 @@ class Held:
 
 @pytest.mark.parametrize("change", ["base", "link", "drop", "rule", "setting", "reset", "run"])
 def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) -> None:
+    shutil.copy("toy.yaml", "two.yaml")
     if change == "run":
         assert [quorum("replay", "toy.yaml", f"--out=runs/{x}", "--no-report").code for x in "ab"] == [0, 0]
         toy.reload()
@@ -250,8 +269,8 @@ def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) 
     toy.route("**/jobs", lambda route: started.append(route) if route.request.method == "POST" else route.fallback())
     held = Held(toy, "**/archives?*" if change == "drop" else "**/drafts")
     act, expected = {
-        "base": (lambda: toy.get_by_label("Start from").select_option("archive"), {"base": "archive"}),
-        "link": (lambda: toy.evaluate("location.hash = '#/new?base=archive'"), {"base": "archive"}),
+        "base": (lambda: toy.get_by_label("Start from").select_option("two.yaml"), {"base": "two.yaml"}),
+        "link": (lambda: toy.evaluate("location.hash = '#/new?base=two.yaml'"), {"base": "two.yaml"}),
         "drop": (lambda: drop(toy, daily_csv(2)), {"base": "archives/toy"}),
         "rule": (lambda: toy.get_by_label("Trade by").select_option("turtle"), {"rule": "turtle", "settings": {}}),
         "setting": (lambda: toy.get_by_label("Order size").fill("7"), {"settings": {"risk.order_pct": 7}}),

@@ -108,8 +108,12 @@ class Planner:
         self.name = self._name_for("replay")
 
     def _name_for(self, action: Action) -> str:
+        """Return the name of what an action creates. The first run of an unchanged book has that book's name."""
+        draft = self._draft
         stem = f"{self._stem[: MAX_NAME - 12]}-sweep" if action == "sweep" else self._stem
-        return self._draft.name or free_name(stem, self._workspace, "{}.yaml", RUNS + "/{}")
+        is_unchanged = not (self.run or draft.settings or draft.rule) and draft.models is None
+        books = () if is_unchanged and self._like and action == "replay" else ("{}.yaml",)
+        return draft.name or free_name(stem, self._workspace, *books, RUNS + "/{}")
 
     @property
     def workspace(self) -> Workspace:

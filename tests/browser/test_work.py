@@ -243,18 +243,19 @@ class Held:
     """Holds the requests to a URL back until they are released."""
 
     def __init__(self, page: Page, url: str) -> None:
-        self.page, self.url, self.routes = page, url, list[Route]()
-        page.route(url, lambda route: self.routes.append(route))  # noqa: PLW0108 - Playwright marks its handlers
+        self.page, self.routes, self.is_open = page, list[Route](), False
+        page.route(url, lambda route: route.continue_() if self.is_open else self.routes.append(route))
 
     def wait_for(self, count: int) -> None:
-        wait_for(lambda: self.page.evaluate("true") and len(self.routes) >= count)
+        wait_for(lambda: self.page.evaluate("true") and len(self.routes) >= count)  # a call lets handlers run
 
-    def release(self, index: int) -> None:
-        with self.page.expect_event("requestfinished", lambda done: done == self.routes[index].request):
-            self.routes[index].continue_()
-
-    def end(self) -> None:
-        self.page.unroute(self.url)  # which lets the waiting requests go on
+    def release(self) -> None:
+        """Let the requests go on, the newest first, and wait for each answer."""
+        self.is_open = True
+        for route in reversed(self.routes):
+            route.continue_()
+            assert (response := route.request.response())
+            response.finished()
 
 
 @pytest.mark.parametrize("change", ["base", "link", "drop", "rule", "setting", "reset", "run"])
@@ -283,7 +284,7 @@ def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) 
     replay.evaluate("button => button.onclick()")
     if change == "rule":
         toy.get_by_label("Buy", exact=True).fill("20")  # a field of the previous rule
-    held.end()
+    held.release()
     replay.dblclick()
     wait_for(lambda: toy.evaluate("true") and started)
     wait_until_drawn(toy)
@@ -301,9 +302,7 @@ def test_an_answer_that_arrives_late_does_not_replace_a_newer_one(toy: Page) -> 
     expect(toy.get_by_role("heading", level=1)).to_have_text("Runs")
     toy.go_back()
     held.wait_for(2)
-    for index in (1, 0):
-        held.release(index)
-    held.end()
+    held.release()
     toy.get_by_label("Search").fill("slippage")
     expect(toy.get_by_label("Slippage, bps", exact=True)).to_be_visible()
     expect(card(toy, "Run").locator(".command").first).to_contain_text("order_pct=8")

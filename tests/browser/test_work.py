@@ -315,7 +315,7 @@ def test_no_label_is_a_path(toy: Page) -> None:
     for rule in ("weekly_rsi", "heikin_ashi_cross"):
         toy.get_by_label("Trade by").select_option(rule)
         expect(card(toy, "Run")).to_contain_text(rule)
-        labels = toy.locator(".bench .setting:not(.varied *) > label").all_inner_texts()
+        labels = toy.locator(".bench .setting:not(.varied *) > label").all_text_contents()
         assert len(set(labels)) == len(labels) > 150
         assert [each for each in labels if re.search(r"[._]|\b(left|right|pct)\b", each)] == []
 

@@ -254,7 +254,8 @@ class Held:
         self.is_open = True
         for route in reversed(self.routes):
             route.continue_()
-            assert (response := route.request.response())
+            response = route.request.response()
+            assert response
             response.finished()
 
 

@@ -44,7 +44,8 @@ class SweptBooks(msgspec.Struct, frozen=True):
     def of(cls, inputs: Replayed, results: Sequence[tuple[Book, int, float, str]]) -> SweptBooks:
         """Build from each row's book, number of fills, end equity and failure, in the order of their ranks."""
         best = _plain(results[0][0]) if results else {}
-        return cls(best, inputs, [SweptRow(list(_differences(best, _plain(book))), *rest) for book, *rest in results])
+        rows = [SweptRow(list(_differences(best, _plain(each[0]))), *each[1:]) for each in results]
+        return cls(best, inputs, rows)
 
     @classmethod
     def read(cls, folder: Path) -> SweptBooks:

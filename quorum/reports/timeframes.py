@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import Ints
@@ -32,12 +31,13 @@ class Timeframe:
         self.length_s = length_s
         is_plain = length_s < DAY_S or (by_date and length_s == DAY_S)
         table = np.empty((0, START + 1), np.int64) if is_plain else periods_of((calendar,), length_s).sessions
-        self._calendar = calendar if len(table) and not by_date else None
+        self.calendar = calendar if len(table) and not by_date else None
+        """If set, the candles hold only what lies in its sessions."""
         periods = table[np.flatnonzero(np.diff(table[:, START], prepend=-MONTH_S))]
-        by = BY_TIME if self._calendar else BY_DATE
+        by = BY_TIME if self.calendar else BY_DATE
         self._times, self._closes = periods[:, START], periods[:, by + 2]
         self._dates = self._starts = np.minimum(self._times, periods[:, BY_DATE])
-        if self._calendar:
+        if self.calendar:
             self._starts = np.maximum(periods[:, BY_TIME] - BEFORE_OPEN_S, np.append(0, self._closes[:-1]))
 
     @property
@@ -62,12 +62,6 @@ class Timeframe:
     def close_of(self, time_s: T) -> T:
         """Return when trading ends in the candle of this time or date, in s."""
         return time_s + self.length_s if self.is_regular else _taken(self._closes, self._dates, time_s)
-
-    def includes(self, starts: Ints, ends: Ints) -> NDArray[np.bool_] | None:
-        """Return which bars or ticks are part of a candle, given their spans in ns; None if all are."""
-        if (calendar := self._calendar) is None:
-            return None
-        return calendar.opens.take(calendar.closes.searchsorted(starts, "right"), mode="clip") < ends
 
 
 def _taken(values: Ints, starts: Ints, at: T) -> T:

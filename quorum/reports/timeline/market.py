@@ -136,7 +136,9 @@ class Prices:
             volume = np.where(ints[KIND, rows] == TRADE, floats[TRADE_SIZE, rows], floats[VOLUME, rows])
             floats = np.vstack([np.where(is_bar[rows], floats[:VOLUME, rows], floats[PRICE, rows]), volume])
             began, is_bar = began[rows], is_bar[rows]
-        if (kept := timeframe.includes(began - is_bar * (self.shortest_bar_ns - 1), began + 1)) is not None:
+        if calendar := timeframe.calendar:
+            sessions = calendar.closes.searchsorted(began - is_bar * (self.shortest_bar_ns - 1), "right")
+            kept = calendar.opens.take(sessions, mode="clip") <= began
             floats, began = floats[:PRICE, kept], began[kept]
         return joined(floats, timeframe.candle_of(began + 1), shares.factor(began))
 

@@ -25,7 +25,7 @@ from quorum.reports.measures.trades import Change
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, Holdings, Weights, sampled_equity
 from quorum.reports.pages.compare import PARTIAL, Finished
-from quorum.reports.pages.results import Ended, Summary
+from quorum.reports.pages.results import Summary, Unlogged
 from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
@@ -238,7 +238,7 @@ def _tiles(summary: Summary) -> Iterator[Tile]:
     yield Tile("Trades", number(own["trades"], 0), count if cagr is None else f"{count}; {exposure}")
 
 
-def costs_of(summary: Ended) -> Iterator[Cost]:
+def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
     """Yield what a run paid. Without a log, its fees and slippage are unknown."""
 
     def cost(label: str, amount: float, detail: str = "") -> Cost:
@@ -264,7 +264,7 @@ def costs_of(summary: Ended) -> Iterator[Cost]:
         yield Cost("Model cost in USD", bill_usd, number(bill_usd), detail)
 
 
-def _model_bills(summary: Ended) -> tuple[float, float]:
+def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
     """Return what the models' answers cost in this run, and when they were recorded, in USD."""
     covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
     return float(sum(x.cost_usd for x in covered)), float(sum(x.recorded_cost_usd for x in covered))
@@ -277,13 +277,13 @@ def _luck(run: Measured) -> Luck:
     return Luck(verdict.finding, verdict.sentence, LATER_TRIALS * (verdict.finding in ("skill", "luck")))
 
 
-def remarks_of(summary: Ended) -> Remarks:
+def remarks_of(summary: Summary | Unlogged) -> Remarks:
     """Return a run's caveats, the most important apart from the rest, and its assumptions."""
     first, others = most_important([*[PARTIAL] * summary.interrupted, *_doubt(summary), *summary.caveats])
     return Remarks(first, others, [each for each in (summary.decided_by, *summary.notes, *_facts(summary)) if each])
 
 
-def _doubt(summary: Ended) -> Iterator[str]:
+def _doubt(summary: Summary | Unlogged) -> Iterator[str]:
     """Yield a caveat if much of the return depends on prices that the bars leave in doubt."""
     if (pessimistic := summary.pessimistic_return_pct) is not None:
         total = 100 * (summary.end_equity / summary.start_equity - 1)
@@ -294,7 +294,7 @@ def _doubt(summary: Ended) -> Iterator[str]:
             )
 
 
-def _facts(summary: Ended) -> Iterator[str]:
+def _facts(summary: Summary | Unlogged) -> Iterator[str]:
     """Yield what else happened in a run that shaped its figures."""
     if isinstance(summary, Summary):
         yield from summary.assumptions

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import signal
 import time
@@ -20,6 +21,7 @@ from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked, SeriesPublished
 from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.rundir import RunDir
@@ -94,6 +96,15 @@ def test_two_commands_give_a_verdict_that_is_paid_once(services: Services, model
     assert "no recorded answer" not in succeed(*sweep, "risk.order_pct=5,10")
     assert "no recorded answer" in quorum(*sweep, "analysts.sample=1,2").out  # it only reads the book's cassette
     assert (len(model.requests), services.requests) == (8, [])
+
+
+@pytest.mark.usefixtures("services")
+def test_why_finds_the_daily_bar_that_a_voter_was_shown() -> None:
+    succeed(*NEW, "--model", "trend")
+    succeed("replay", "nvda.yaml", "--no-report")
+    verdict = next(RunDir(RUN).events(JOURNAL, VerdictGiven, VerdictFailed))
+    cited = json.loads(succeed("why", verdict.id, "--run", RUN, "--json"))["cited"]
+    assert {each["event"]["close"] for each in cited if (each.get("event") or {}).get("type") == "BarClosed"} == {164.5}
 
 
 @pytest.mark.parametrize(

@@ -103,6 +103,7 @@ def _explain_id(
     from quorum.reports.explain.text import order_lines, verdict_lines
     from quorum.reports.explain.verdict import order_or_verdict, why_verdict
     from quorum.schemas.events.execution import OrderRequested
+    from quorum.storage.rundir import open_run
 
     event = order_or_verdict(place, prefix) if run else None
     if run and isinstance(event, OrderRequested):
@@ -110,7 +111,7 @@ def _explain_id(
         evidence = explain(run, event.id)
         _write(evidence, as_json, order_lines(evidence))
         return
-    found = why_verdict(place, event.id if event else prefix, archives)
+    found = why_verdict(place, event.id if event else prefix, archives, open_run(run).book() if run else None)
     _write(found, as_json, verdict_lines(found))
     if found.difference:
         raise DivergedError(found.difference)

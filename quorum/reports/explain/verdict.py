@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from quorum.agents.consensus.prompt import digest_of
 from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.locate import find_files
+from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.event_search import Finder, Span, id_prefix_mark, mark_of
@@ -99,10 +100,11 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
         return ""
 
 
-def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why:
+def why_verdict(place: Finder, id: str, archives: Collection[Path | str], book: Book | None = None) -> Why:
     """Explain the verdict whose id begins with `id`. Raises ArchiveError if there is none, or more than one.
 
-    `archives` are searched for the events that the question cites.
+    `archives` are searched for the events that the question cites. A stock's daily bar is found only with the `book`
+    that asked, because its calendar says when that bar closed.
     """
     verdicts: Iterator[Answer] = place.find([id_prefix_mark(id)], None, VerdictGiven, VerdictFailed)
     verdict = _only(verdicts, place, id, "verdict")
@@ -123,7 +125,7 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
         calls=_calls(place, recorded or verdict, prompt, steps),
         tool_calls=tuple(steps),
         recorded=recorded,
-        cited=tuple(_cited(place, request, archives)) if request else (),
+        cited=tuple(_cited(place, request, archives, book)) if request else (),
         vote=signal,
         was_asked_again=any(each.is_second_round and verdict.model in each.models for each in rounds),
         counted=next((vote for vote in signal.votes if vote.verdict == verdict.id), None) if signal else None,
@@ -209,7 +211,10 @@ def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
         yield from (event for event in same_prompt if event.request_id == newest)
 
 
-def _cited(place: Finder, request: VerdictRequested, archives: Collection[Path | str]) -> Iterator[Cited]:
+def _cited(
+    place: Finder, request: VerdictRequested, archives: Collection[Path | str], book: Book | None
+) -> Iterator[Cited]:
+    book = book or Book(name="why", instruments=(Instrument(id=request.instrument),))
     first: dict[str, CitingPart] = {}
     for each in request.prompt:
         if isinstance(each, CitingPart):
@@ -222,19 +227,19 @@ def _cited(place: Finder, request: VerdictRequested, archives: Collection[Path |
     missing -= events.keys()
     for archive in archives:
         if missing:
-            found = {event.id: event for event in _held(archive, request, parts) if event.id in missing}
+            found = {event.id: event for event in _held(archive, book, parts) if event.id in missing}
             events |= found
             missing -= found.keys()
     for part in parts:
         yield Cited(part=part, event=events.get(part.cites))
 
 
-def _held(archive: Path | str, request: VerdictRequested, parts: Collection[CitingPart]) -> Iterator[Event]:
+def _held(archive: Path | str, book: Book, parts: Collection[CitingPart]) -> Iterator[Event]:
     """Yield an archive's events at the times that the parts of a question name."""
     times = {part.observed_at for part in parts if isinstance(part, PricePart | TextPart)}
-    book = Book(name="why", instruments=(Instrument(id=request.instrument),))
     lo, hi = min(times), max(times) + 1
     yield from Archive(archive, find_files(archive, lo, hi), book, lo, hi).texts()
     for at in sorted({part.observed_at for part in parts if isinstance(part, PricePart)}):
-        for frame in Archive(archive, find_files(archive, at, at + 1), book, at, at + 1).frames():
+        files = find_files(archive, *SessionCloses(book).stored_span(at, at + 1))
+        for frame in Archive(archive, files, book, at, at + 1).frames():
             yield from (frame.event(row, "", 0) for row in range(len(frame)))

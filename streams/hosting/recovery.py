@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 
-from quorum.connectors.store.opening import open_store
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import BookError, StoreError
-from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS
+from quorum.schemas.errors import BookError
+from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.reading import newest_position
-from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.ops.changes import Start, present_state, start_of
 from quorum.streams.ops.overview import NEWEST
 
@@ -36,21 +32,6 @@ def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) ->
     """
     lost = lost_books(event_log, registry, files)
     return [_recovered(event_log, file) if file.name in lost else start_of(registry, file) for file in files]
-
-
-def refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], lake: str) -> None:
-    """Raise BookError if a book is unknown to Kafka, but the lake has a journal for it.
-
-    Such a book would start from scratch, and its new records would prevent a restore from the lake.
-    """
-    for name in registry.unknown(files):
-        is_new = name not in newest_position(kafka, partition_of(name)).seqs
-        with suppress(StoreError):  # trading does not wait for a lake; the archiver reports it
-            if is_new and name in open_store(lake).folders(f"{JOURNAL}/"):
-                raise BookError(
-                    f"{name} has run before, but only the lake has its journal; run `quorum ops lake restore {lake}`"
-                    " first, or choose another --lake to start anew (docs/runbook/lost-topic.md)"
-                )
 
 
 def _recovered(event_log: EventLog, file: Book) -> Start:

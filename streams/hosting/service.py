@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import cache, partial
 from getpass import getuser
@@ -11,20 +12,23 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+from quorum.connectors.store.opening import open_store
 from quorum.display.choices import one_of
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import BookError, KafkaError
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.errors import BookError, KafkaError, StoreError
+from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.schemas.topics import Role as User
 from quorum.streams.event_log import EventLog
 from quorum.streams.hosting.process import Process, keys_of
-from quorum.streams.hosting.recovery import refuse_archived, starts_of
+from quorum.streams.hosting.recovery import starts_of
+from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka import admin, topic_check
 from quorum.streams.kafka.access_errors import await_rights
 from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.permissions import feed_roles
-from quorum.streams.kafka.settings import kafka_from
+from quorum.streams.kafka.reading import newest_position
+from quorum.streams.kafka.settings import Kafka, kafka_from, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
 from quorum.streams.supervision import Part
@@ -80,7 +84,7 @@ class Service(Process):
         self.connect()
         registry = self.registry
         if lake:
-            refuse_archived(self.kafka, registry, files, lake)
+            _refuse_archived(self.kafka, registry, files, lake)
         if not (move and move.source.store.fact("moved_to")):  # a sealed book can continue only here
             self.event_log.admit(registry.unknown(files))
         starts = [move.start(x, registry.books) for x in files] if move else starts_of(self.event_log, registry, files)
@@ -216,3 +220,18 @@ def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Se
         service.event_log, name, feed, service.health, stale_s=settings.stale_s
     )
     return service
+
+
+def _refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], lake: str) -> None:
+    """Raise BookError if a book is unknown to Kafka, but the lake has a journal for it.
+
+    Such a book would start from scratch, and its new records would prevent a restore from the lake.
+    """
+    for name in registry.unknown(files):
+        is_new = name not in newest_position(kafka, partition_of(name)).seqs
+        with suppress(StoreError):  # trading does not wait for a lake; the archiver reports it
+            if is_new and name in open_store(lake).folders(f"{JOURNAL}/"):
+                raise BookError(
+                    f"{name} has run before, but only the lake has its journal; run `quorum ops lake restore {lake}`"
+                    " first, or choose another --lake to start anew (docs/runbook/lost-topic.md)"
+                )

@@ -29,7 +29,7 @@ def delete_result(folder: Path) -> None:
     check_plain(folder)
     if (folder / BOOK).exists():
         _check_replaceable(folder)
-        names = RUN_FILES
+        names: tuple[str, ...] = RUN_FILES
     elif (folder / _RESUMING).exists():
         raise ArchiveError(f"{folder}: is an experiment that has not ended; wait for it, or resume it")
     else:

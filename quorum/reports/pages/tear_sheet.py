@@ -287,10 +287,12 @@ def _doubt(summary: Summary | Unlogged) -> Iterator[str]:
     """Yield a caveat if much of the return depends on prices that the bars leave in doubt."""
     if (pessimistic := summary.pessimistic_return_pct) is not None:
         total = 100 * (summary.end_equity / summary.start_equity - 1)
+        is_ruined = pessimistic < -100  # noqa: PLR2004 - all of the capital
         if total - pessimistic > max(DOUBTFUL_SHARE * abs(total), DOUBTFUL_PCT):
             yield (
                 f"{PESSIMISTIC.label}, the return is {number(pessimistic)} % instead of {number(total)} %. The bars do"
                 " not show at what price these orders would have filled; repeat the backtest on shorter bars."
+                + (" A loss can exceed 100 % here, because the trades keep their sizes." if is_ruined else "")
             )
 
 

@@ -42,8 +42,8 @@ class RowReplay(NamedTuple):
         if not (archive := archive or own):
             advice = f"name it with `quorum replay SWEEP --row {rank} --archive PLACE`"
             raise ArchiveError(f"{sweep}: its archive has moved, or is in a bucket; {advice}")
-        span = {"start_ns": inputs.start_ns, "end_ns": inputs.end_ns}
-        settings = Settings(archive=archive, verdicts=verdicts, cassette=cassette, out=out, **span)
+        start, end = inputs.start_ns, inputs.end_ns
+        settings = Settings(archive=archive, start_ns=start, end_ns=end, verdicts=verdicts, cassette=cassette, out=out)
         return cls(changed_book(book, Change()), settings, row)
 
     def is_reproduced_by(self, run: Finished) -> bool:

@@ -181,8 +181,8 @@ def test_deleting_leaves_the_data_and_the_answers_in_a_folder(toy: Desk) -> None
         Path(folder, "a.cassette").touch()
     for id in listed(toy):
         assert toy.client.delete(f"/api/v1/results/{id}").status_code == 200
-    for folder in Path("runs/one"), Path("runs/many"):
-        assert sorted(each.name for each in folder.iterdir()) == ["a.cassette", "archive"]
+    for folder in ("runs/one", "runs/many"):
+        assert sorted(each.name for each in Path(folder).iterdir()) == ["a.cassette", "archive"]
 
 
 def _behind_a_link(run: Path) -> None:

@@ -7,7 +7,7 @@ import json
 import re
 import shutil
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -270,7 +270,7 @@ def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) 
     expect(replay).to_be_enabled()
     toy.route("**/jobs", lambda route: started.append(route) if route.request.method == "POST" else route.fallback())
     held = Held(toy, "**/archives?*" if change == "drop" else "**/drafts")
-    act, expected = {
+    changes: dict[str, tuple[Callable[[], object], dict[str, object]]] = {
         "base": (lambda: toy.get_by_label("Start from").select_option("two.yaml"), {"base": "two.yaml"}),
         "link": (lambda: toy.evaluate("location.hash = '#/new?base=two.yaml'"), {"base": "two.yaml"}),
         "drop": (lambda: drop(toy, daily_csv(2)), {"base": "archives/toy"}),
@@ -278,7 +278,8 @@ def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) 
         "setting": (lambda: toy.get_by_label("Order size").fill("7"), {"settings": {"risk.order_pct": 7}}),
         "reset": (lambda: press(toy, "Reset"), {"settings": {}}),
         "run": (lambda: toy.get_by_role("combobox", name="Run").select_option("run:b"), {"base": "run:b"}),
-    }[change]
+    }
+    act, expected = changes[change]
     act()
     held.wait_for(1)
     expect(replay).to_be_disabled()
@@ -287,7 +288,7 @@ def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) 
         toy.get_by_label("Buy", exact=True).fill("20")  # a field of the previous rule
     held.release()
     replay.dblclick()
-    wait_for(lambda: toy.evaluate("true") and started)
+    wait_for(lambda: toy.evaluate("true") and bool(started))
     wait_until_drawn(toy)
     assert [expected.items() <= (each.request.post_data_json or {}).items() for each in started] == [True]
     started[0].fulfill(json={"status": "canceled", "action": "replay"})

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from quorum.display.formats import parse_iso
-from quorum.reports.luck.choice import NO_RESULT, read_choice
 from quorum.reports.luck.verdict import Verdict
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, ranked, sweep_caveats
+from quorum.reports.pages.choice import NO_RESULT, read_choice
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
 from quorum.reports.pages.sweep import outcome_columns

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.luck.choice import NO_RESULT
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_watch import Stop
+from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.sweep import MAX_ROWS, figure
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import write_sweep_page

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pytest
 
 import quorum
-from quorum.reports.luck.choice import read_choice
+from quorum.reports.pages.choice import read_choice
 from quorum.research.run import Run
 from tests.cli.commands import quorum as command
 from tests.cli.markets import dates, import_bars, write_book

@@ -147,6 +147,6 @@ def _next_steps(out: Path, model: str) -> dict[str, str]:
         (["arena", book, "--cassette", cassette, "--samples", "1"], "the same answers against a coin")
         if model
         else (["replay", run, "--without", "textblob"], "the same market without one voter"),
-        (["serve", run], "each trade with its news and votes, in your browser"),
+        (["serve"] if out == OUT else ["serve", run], "each trade with its news and votes, in your browser"),
     )
     return {shlex.join([program, *words]): shows for words, shows in steps}

@@ -79,7 +79,7 @@ def explain(
 
     Example: quorum explain runs/btc-sweep
     """
-    from quorum.reports.luck.choice import read_choice
+    from quorum.reports.pages.choice import read_choice
     from quorum.storage.rundir import BOOK
     from quorum.streams.lake.source import open_source
 

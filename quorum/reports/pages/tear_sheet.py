@@ -15,7 +15,6 @@ import msgspec
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.display.formats import measured, moment, number, parse_iso, percent, span
-from quorum.reports.luck.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.luck.verdict import Finding
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.curves import monthly_returns
@@ -24,6 +23,7 @@ from quorum.reports.measures.routine import most_important
 from quorum.reports.measures.trades import Change
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, Holdings, Weights, sampled_equity
+from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.pages.compare import PARTIAL, Finished
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.reports.timeframes import Timeframe

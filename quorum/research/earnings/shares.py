@@ -21,9 +21,9 @@ from quorum.agents.common.money import CENT, ZERO, quantize, subtract, total
 from quorum.archive.reader.files import Place
 from quorum.display.choices import one_of
 from quorum.reports.cent_rounding import in_cents
-from quorum.reports.luck.choice import hindsight_caveats
 from quorum.reports.luck.verdict import MIN_TRADES
 from quorum.reports.measures.bootstrap import sum_interval
+from quorum.reports.pages.choice import hindsight_caveats
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.voter_earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings
 from quorum.research.earnings.coalitions import NOBODY, Played, Silent, changed_orders, replay_coalitions

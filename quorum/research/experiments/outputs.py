@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.formats import day
 from quorum.replay.process_pool import Pool
-from quorum.reports.luck.choice import write_choice
 from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.pages.choice import write_choice
 from quorum.reports.pages.figures import Trace, scatter
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Floats
 from quorum.display.formats import day, number, parse_iso, percent
 from quorum.reports.luck import verdict
-from quorum.reports.luck.choice import Choice, Chosen, hindsight_caveats
 from quorum.reports.luck.verdict import Verdict
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, sweep_caveats
 from quorum.reports.measures.trading_days import returns_per_year
+from quorum.reports.pages.choice import Choice, Chosen, hindsight_caveats
 from quorum.research.experiments.experiment import Findings
 from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.matrix_schema import Matrix

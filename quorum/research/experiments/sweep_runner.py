@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from quorum.display.console import fetch_progress
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
-from quorum.reports.luck.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.luck.verdict import LIMITS, Verdict, explained
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
+from quorum.reports.pages.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, figure, outcome_columns
 from quorum.reports.pages.tables import write_csv

@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import quorum as api
-from quorum.reports.luck.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
+from quorum.reports.pages.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
 from quorum.schemas.book.parse import parse_book
 from quorum.storage.trial_log import Trial, count_trials, record_trials, trial_log, trial_of
 from tests.cli.commands import EXAMPLES, quorum, refusal

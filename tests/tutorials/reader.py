@@ -3,7 +3,7 @@
 What a fenced block means:
 
 - `sh`: commands, each run in a terminal. One that runs until Ctrl-C keeps its terminal, and the reader goes on.
-- Any block after a file name in backticks and a colon: that file. A `diff` block edits it.
+- Code after a file name in backticks and a colon: that file. A `diff` block edits it.
 - Any other `python` block: a cell of a notebook.
 - `text`: all that the command or cell before it prints. After a command that keeps running, it is a part of what one
   of the open terminals shows. `…` stands for any text. `[y/N]: y` answers a question, and a first line `^C` stops the
@@ -63,7 +63,9 @@ def steps_of(page: str) -> Iterator[Step]:
         if block[2] != "text" and blocks and blocks[0][2] == "text" and not blocks[0][3].startswith(CTRL_C):
             shown = blocks.pop(0)[3]
         pictures = PICTURE.findall(page, block.end(), blocks[0].start() if blocks else len(page))
-        yield Step(block[1] or "", block[2], block[3], shown, pictures)
+        file = block[1] if block[1] and block[2] not in ("sh", "text") else ""
+        assert not (file and shown), f"{file} is only saved, so its output would not be checked"
+        yield Step(file, block[2], block[3], shown, pictures)
 
 
 def is_shown(shown: str, printed: str, *, any_figures: bool = False) -> bool:
@@ -153,7 +155,7 @@ class Reader:
             elif KEEPS_RUNNING.match(line):
                 self.running.append(self._open(f"exec {line}"))
             elif self.is_live and ONLY_LOOKS.match(line):
-                is_reached(lambda line=line: self._matches(step.shown or "…", self._finish(line)))  # type: ignore[misc]
+                is_reached(partial(self._prints, line, step.shown or "…"))
             else:
                 self._finish(line)
         if step.shown is not None and KEEPS_RUNNING.match(line):
@@ -189,6 +191,9 @@ class Reader:
             return any(self._matches(f"…{shown}…", each.screen) for each in self.running)
 
         assert is_reached(has_appeared), "\n\n".join((shown, "is not in:", *(each.screen for each in self.running)))
+
+    def _prints(self, line: str, shown: str) -> bool:
+        return self._matches(shown, self._finish(line))
 
     def _matches(self, shown: str, printed: str) -> bool:
         return is_shown(self._adapted(shown), printed, any_figures=self.is_live)

@@ -12,7 +12,7 @@ class Ticker:
     def __init__(self, symbol: str) -> None:
         self._file = Path(__file__).with_name(f"{symbol}.csv")
         name = {"NVDA": "NVIDIA Corporation"}.get(symbol)
-        self.history_metadata = {"currency": "USD", "longName": name, "validRanges": []}
+        self.history_metadata: dict[str, object] = {"currency": "USD", "longName": name, "validRanges": []}
 
     def history(self, start: str, **_: object) -> Any:
         table = import_module("pandas").read_csv(self._file, index_col="Date", parse_dates=True)

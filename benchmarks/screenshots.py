@@ -59,6 +59,16 @@ def _of_a_run(page: Page, run: RunDir) -> None:
     _shoot(page, "why")
 
 
+def _of_a_trade(page: Page, out: Path) -> None:
+    """Take the README's picture, which shows what its two commands give."""
+    subprocess.run([*QUORUM, "demo", "--out", str(out)], check=True, stdout=subprocess.DEVNULL)  # noqa: S603
+    with serving(out / "run") as server:
+        server.log_in(page)
+        page.set_viewport_size({"width": DESKTOP["width"], "height": 900})
+        visit(page, "book", trade=3)
+        page.locator(".workbench").screenshot(path=FOLDER / "trade.png")
+
+
 def _of_a_live_book(page: Page, kafka: Kafka) -> None:
     page.set_viewport_size({"width": DESKTOP["width"], "height": 680})
     tick(kafka)
@@ -129,6 +139,7 @@ def _main() -> None:
         with new_page(browser) as page:
             _of_real_data(page, Path(folder))
             _of_a_position(page, Path(folder))
+            _of_a_trade(page, Path(folder, "default"))
         run = demo_run(Path(folder, "demo"), "--days", "31", "--fake-news")
         with serving(run) as server, new_page(browser) as page:
             server.log_in(page)

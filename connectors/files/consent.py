@@ -6,6 +6,7 @@ file, so code that reaches one by any other way gets no keys unless its digest i
 
 from __future__ import annotations
 
+import os
 import shlex
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -81,9 +82,10 @@ def guard_keys(code: Code) -> None:
 def claiming(folders: Iterable[Path]) -> Iterator[None]:
     """Trust the code in these folders during the block, and permanently if the block succeeds.
 
-    Shared folders, such as Downloads, are left out.
+    Shared folders, such as Downloads, are left out. A job of the web UI trusts nothing, because only a person at a
+    terminal may grant trust.
     """
-    claimed = {each.resolve() for each in folders if not is_shared_folder(each)}
+    claimed = set() if os.environ.get("QUORUM_JOB") else {x.resolve() for x in folders if not is_shared_folder(x)}
     _claimed.update(claimed)
     try:
         yield

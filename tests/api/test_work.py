@@ -23,7 +23,7 @@ from quorum.api.work.jobs import Job
 from quorum.connectors.documents import embeddings
 from quorum.connectors.documents.library import Document, Library
 from quorum.connectors.files.code import read_code
-from quorum.connectors.files.trust import trust
+from quorum.connectors.files.trust import is_own_folder, trust
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
@@ -98,6 +98,11 @@ def test_a_job_writes_what_its_commands_write(desk: Desk, tmp_path: Path, monkey
     assert "already exists" in desk.start("save", **draft).text
     assert quorum("new", "x.yaml", "--like", "runs/x", "--force").code == 0
     assert load_book(Path("x.yaml")) == RunDir(Path("runs/x")).book()
+
+
+def test_a_job_grants_no_trust(desk: Desk) -> None:
+    assert desk.ended(desk.start("save", name="mine")).status == "done"
+    assert not is_own_folder(desk.root.resolve())
 
 
 def test_every_rule_can_be_drafted_and_every_help_is_a_sentence(desk: Desk) -> None:

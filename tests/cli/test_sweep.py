@@ -54,7 +54,11 @@ def test_vary_parses_inclusive_ranges_and_lists(text: str, values: list[object])
 
 
 @pytest.mark.parametrize(
-    "text", ["", "a", "a=", "=1", "a=1:2", "a=1:2:0", "a=1:x:1", "a=1:2:nan", "a=2:1:1", "a=2:1:5", "a=0:1:1e-9"]
+    "text",
+    [
+        *("", "a", "a=", "=1", "a=1:2", "a=1:2:0", "a=1:x:1", "a=1:2:nan", "a=2:1:1", "a=2:1:5", "a=0:1:1e-9"),
+        *("a=1:1e9999:1", "a=1:9e999999:1e-9", "a=0:1:1e-9999", "a=1e9999:1e9999:1"),
+    ],
 )
 def test_rejects_a_malformed_vary_option(text: str) -> None:
     with pytest.raises(BookError, match="--vary"):

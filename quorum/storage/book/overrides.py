@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from quorum.schemas.book.parse import Scalar
 
 MAX_VALUES = 100_000
+MAX_DIGITS = 30
 PREFIX = "QUORUM_"
 SHORT_NAMES = {
     "CONFIDENCE_THRESHOLD": "risk.confidence_threshold",
@@ -127,7 +128,9 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
     if len(parts) == 1:
         return place, [parse_scalar(value.strip()) for value in values.split(",")]
     try:
-        first, last, step = map(Decimal, parts)
+        first, last, step = numbers = [Decimal(each) for each in parts]
+        if any(abs(each.adjusted()) > MAX_DIGITS for each in numbers):  # counting to 1e999999 would take minutes
+            raise BookError(f"--vary {text!r}: write numbers between 1e-{MAX_DIGITS} and 1e{MAX_DIGITS}, or 0")
         count = floor((last - first) / step) + 1
     except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
         raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None

@@ -50,8 +50,11 @@ class NewFolder:
     def __enter__(self) -> Self:
         """Create the folder if needed, and lock it.
 
-        Raises ArchiveError if another command is writing there or writing fails.
+        Raises ArchiveError if another command is writing there, or writing fails. It also does so if the folder is a
+        link to existing files, because a link from a stranger could make the command replace any other result.
         """
+        if self.out.is_symlink() and any(os.path.lexists(self.out / name) for name in self._names):
+            raise ArchiveError(f"{self.out}: is a link to earlier results; to replace them, name their folder itself")
         try:
             self._lock = self._locked()
             self._move()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cli.commands import ROOT, quorum
+from tests.cli.commands import ROOT, quorum, refusal
 
 
 def test_each_folder_is_written_on_its_own(tmp_path: Path) -> None:
@@ -13,6 +13,13 @@ def test_each_folder_is_written_on_its_own(tmp_path: Path) -> None:
     assert quorum("new", tmp_path / "docs").code == 0
     for name in ("examples/btc.yaml", "examples/node/.npmrc", "docs/guides/data.md"):
         assert (tmp_path / name).read_bytes() == (ROOT / name).read_bytes()
+
+
+def test_nothing_is_written_through_a_linked_folder(tmp_path: Path) -> None:
+    (tmp_path / "examples").mkdir()
+    (tmp_path / "examples" / "archive").symlink_to(tmp_path)
+    assert "is a link" in refusal("new", tmp_path / "examples")
+    assert [each.name for each in tmp_path.iterdir()] == ["examples"]
 
 
 def test_an_edited_file_is_kept_a_link_is_not_followed_and_a_deleted_file_comes_back(tmp_path: Path) -> None:

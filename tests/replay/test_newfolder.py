@@ -40,6 +40,14 @@ def written(out: Path) -> None:
         new.publish()
 
 
+def test_results_are_not_replaced_through_a_link(tmp_path: Path) -> None:
+    write(tmp_path / "mine", OLD)
+    (tmp_path / "received").symlink_to("mine")
+    with pytest.raises(ArchiveError, match="is a link"):
+        written(tmp_path / "received")
+    assert set(held(tmp_path / "mine").values()) == {"old"}
+
+
 @pytest.fixture
 def out(tmp_path: Path) -> Path:
     """Return a folder with the output of an earlier command and a file of the user's."""

@@ -8,12 +8,14 @@ from pathlib import Path
 
 from quorum.schemas.errors import ArchiveError, QuorumError
 
+MAX_JSON_BYTES = 256 << 20
+"""A JSON file is read in one piece, and a sparse file of any size costs its sender nothing."""
+
 
 def check_plain(folder: Path) -> None:
-    """Raise ArchiveError if a folder or its direct subfolders contain a link, a pipe or a device. The folder may be
-    missing.
+    """Raise ArchiveError if a folder or its direct subfolders contain a link, a pipe, a device or a huge JSON file.
 
-    Hidden entries are neither checked nor read.
+    The folder may be missing. Hidden entries are neither checked nor read.
     """
     if not folder.is_dir():
         return
@@ -22,6 +24,8 @@ def check_plain(folder: Path) -> None:
     for entry in found:
         if not (entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False)):
             raise ArchiveError(f"{entry.path}: is a link, a pipe or a device; replace it with a regular file")
+        if entry.name.endswith(".json") and entry.stat().st_size > MAX_JSON_BYTES:
+            raise ArchiveError(f"{entry.path}: is larger than {MAX_JSON_BYTES >> 20} MiB; move it out of this folder")
 
 
 def _entries(folder: Path | os.DirEntry[str]) -> list[os.DirEntry[str]]:

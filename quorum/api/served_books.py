@@ -266,7 +266,8 @@ def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[Source],
                 found.append(_read(Path(folder)))
         except (ArchiveError, OSError) as error:
             gone.append(folder)
-            skipped.append(f"A run is not shown: {str(error).replace(folder, Path(folder).name)}")
+            reason = str(error).replace(folder, Path(folder).name)
+            skipped.append(f"A run is not shown: {reason.encode(errors='replace').decode()}")  # a name may be any bytes
     return found, gone, skipped
 
 

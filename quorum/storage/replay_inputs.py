@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -68,7 +69,7 @@ def local_places(written: str, folder: Path) -> list[Path]:
     if not written or written.startswith(S3_PREFIX):
         return []
     paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))
-    return list(dict.fromkeys(path.resolve() for path in paths if path.exists()))
+    return list(dict.fromkeys(path.resolve() for path in paths if os.path.exists(path)))  # noqa: PTH110 - never raises
 
 
 def local_archives(run: Path) -> list[Path | str]:

@@ -19,6 +19,7 @@ import pytest
 from quorum.agents.desk import Desk
 from quorum.agents.step import step
 from quorum.archive.reader.archive import open_archive
+from quorum.connectors.files.untrusted_paths import MAX_JSON_BYTES
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.state import BookState
@@ -189,6 +190,16 @@ def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tm
         assert problem.startswith("A run is not shown: linked/log/secret.jsonl")
         assert CHANGED in get(server.client(), "run:edited", "state")["caveats"]
         assert CHANGED not in get(server.client(), "run:demo", "state")["caveats"]
+
+
+def test_a_huge_file_and_a_name_that_is_not_text_block_nothing(run: Path, tmp_path: Path) -> None:
+    for name in ("huge", os.fsdecode(b"\xff")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "book.json").write_text("no book")
+    os.truncate(tmp_path / "huge" / "book.json", MAX_JSON_BYTES + 1)
+    with serving(tmp_path, run) as server:
+        listed = server.client().get("/api/v1/books").json()
+    assert (len(listed["runs"]), sorted("MiB" in each for each in listed["problems"])) == (1, [False, True])
 
 
 @pytest.mark.parametrize("reader", ["quorum.api.served_books._runs_in", "quorum.api.served_books._written_at"])

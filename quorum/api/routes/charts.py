@@ -53,7 +53,7 @@ async def get_result(book: BookId, sources: Served) -> Json:
 def _tear_sheet(folder: Path, _written_at: int) -> TearSheet | None:
     try:
         return read_tear_sheet(folder)
-    except (ArchiveError, ArithmeticError, LookupError, *UNREADABLE):  # the caveats of its state say what is wrong
+    except (ArchiveError, ArithmeticError, LookupError, ValueError, *UNREADABLE):  # its caveats say what is wrong
         return None
 
 

@@ -218,7 +218,7 @@ def origin_of_fills(run: RunDir) -> str:
         for fill in run.events(JOURNAL, OrderFilled)
     )
     if not any(is_real for _, is_real in changes):
-        return f"fills ({fills[False]:,}) were simulated, and no real account was traded"
+        return f"fills ({fills[False]:,}) were simulated, as the book has no real account"
     on_paper = f", apart from {fills[False]:,} more that were simulated" if fills[False] else ""
     return f"fills ({fills[True]:,}) were reported by the book's executor{on_paper}"
 

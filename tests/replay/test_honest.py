@@ -240,7 +240,7 @@ def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_
         0,
         DERIVED,
     )
-    assert "were simulated, and no real account was traded" in " ".join(audited.trusted)
+    assert "were simulated, as the book has no real account" in " ".join(audited.trusted)
     assert audit(run, SESSION / "archive") == audited
     path = run / "log" / f"{JOURNAL}.jsonl"
     content = path.read_bytes()

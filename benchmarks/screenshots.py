@@ -65,7 +65,10 @@ def _of_a_trade(page: Page, out: Path) -> None:
     with serving(out / "run") as server:
         server.log_in(page)
         page.set_viewport_size({"width": DESKTOP["width"], "height": 900})
-        visit(page, "book", trade=3)
+        visit(page, "book")
+        press(page, "Trade 3")
+        page.mouse.move(0, 0)
+        wait_until_drawn(page)
         page.locator(".workbench").screenshot(path=FOLDER / "trade.png")
 
 

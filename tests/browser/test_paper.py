@@ -130,7 +130,8 @@ def test_a_close_is_only_done_once_filled_and_only_for_the_position_shown(tab: P
         expect(position(tab, BTC)).to_contain_text("FLAT")
         press(dialog, "Try again")
         expect(dialog.get_by_role("status")).to_contain_text("Done.")
-        assert ([each.target for each in rig.entries(TradeRequested)], rig.position) == (["long", "short", "flat"], 0)
+        assert [each.target for each in rig.entries(TradeRequested)] == ["long", "short", "flat"]
+        assert rig.position == 0
 
 
 def test_a_past_position_cannot_be_closed(tab: Page) -> None:

@@ -115,7 +115,7 @@ def test_a_trade_is_one_click_away_and_has_the_same_candles_in_the_report(tab: P
         expect(card(tab, "Trade")).to_contain_text(f"#3 {IDS[0]}")
         wait_until_drawn(tab)
         expect(card(tab, "Chart").get_by_role("button", name="Fills")).to_be_visible()
-        return re.findall(r"O [\d.]+ ?H [\d.]+ ?L [\d.]+ ?C [\d.]+", card(tab, "Chart").text_content() or "")[0]
+        return str(re.findall(r"O [\d.]+ ?H [\d.]+ ?L [\d.]+ ?C [\d.]+", card(tab, "Chart").text_content() or "")[0])
 
     on_page, in_report = (prices() for _ in both(tab, made, "turtle"))
     assert on_page == in_report

@@ -42,7 +42,7 @@ def test_bars_or_else_trades_become_candles_in_any_batches(batch: int) -> None:
     (bars, trades), hours = sampled(batch, 3_600, Shares([], 1.0)), PRICES.reshape(-1, 60)
     times = [START // 10**9 + 3_600 * n for n in range(48)]
     columns = hours[:, -1] + 0.5, hours[:, 0], hours.max(axis=1) + 1, hours.min(axis=1) - 1
-    assert bars == Candles(times, *(each.round(2).tolist() for each in columns), volume=[6.0] * 48)
+    assert bars == Candles(times, *(each.round(2).tolist() for each in (*columns, np.full(48, 6.0))))
     assert (trades.time_s, trades.high, trades.volume) == (times, hours.max(axis=1).tolist(), [120.0] * 48)
 
 

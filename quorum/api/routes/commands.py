@@ -18,7 +18,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events import control
 from quorum.schemas.fields import MAX_NAME_CHARS, MAX_SIZE
 
-VERBS = {**OPERATIONS, "close": (control.TradeRequested, "instrument")}
+VERBS: dict[str, tuple[type[control.Command], str]] = {**OPERATIONS, "close": (control.TradeRequested, "instrument")}
 STATUSES = {"done": HTTPStatus.OK, "refused": HTTPStatus.CONFLICT}
 router = APIRouter(prefix="/api/v1", tags=["commands"])
 

@@ -324,7 +324,9 @@ class Rule:
             raise AnswerError(f"the rule returned {problem}")
         shown = in_words([(name, values[slot]) for name, slot in self._shown.items()])
         why = f"{why}; {shown}" if why and shown else why or shown
-        reason = f"{self._file} wants {_SIDES[sign(self.memory.last)]}{': ' if why else ''}{why}"
+        is_two_sided = {-1, 1} <= {sign(each.want.position) for each in self.memory.standing}  # such as a breakout
+        side = "long or short" if is_two_sided else _SIDES[sign(self.memory.last)]
+        reason = f"{self._file} wants {side}{': ' if why else ''}{why}"
         return Target(
             instrument=self._holding.lead.name, legs=legs, until=self.memory.until, reason=reason[:MAX_NOTE_CHARS]
         )

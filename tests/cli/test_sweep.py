@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import csv
+import json
 from pathlib import Path
 
 import pytest
 
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import parse_vary
+from quorum.storage.study import Study
 from tests.cli.commands import EXAMPLES, quorum, refusal
 
 DAY = ("--to", "2024-01-02")
@@ -30,6 +32,18 @@ def test_a_sweep_writes_a_table_and_a_page_with_every_setting(tmp_path: Path) ->
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert '"type":"heatmap"' in page
     assert "6 settings" in page
+
+
+def test_a_sweep_has_the_pessimistic_return_of_its_replay_and_warns_of_it(tmp_path: Path) -> None:
+    book, archive = tmp_path / "turtle.yaml", tmp_path / "archive"
+    assert not quorum("import", "bars", EXAMPLES / "bars.csv", "--instrument=BTC/USD@csv", "--into", archive).code
+    assert not quorum("new", book, "--rule=turtle", "--archive", archive, "--set=venue.taker_bps=1").code
+    assert not quorum("replay", book, "--out", tmp_path / "run").code
+    swept = quorum("sweep", book, "--vary=venue.taker_bps=1,50", "--out", tmp_path / "sweep")
+    replayed = json.loads((tmp_path / "run" / "summary.json").read_bytes())["pessimistic_return_pct"]
+    assert Study.read(tmp_path / "sweep").rows[0].metrics["pessimistic_return_pct"] == replayed
+    assert f"{abs(replayed):.2f} %" in swept.out + swept.err
+    assert b"turtle.py wants long or short" in (tmp_path / "run" / "log" / "journal.jsonl").read_bytes()
 
 
 def test_settings_with_the_same_last_name_get_different_headings(tmp_path: Path) -> None:

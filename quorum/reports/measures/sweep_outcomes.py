@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.trading_watch import Stop
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -76,6 +77,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     fees: float = 0.0
     end_equity: float = 0.0
     metrics: dict[str, float | None] = {}
+    pessimistic_return_pct: float | None = None
+    """Total return of the same trades at pessimistic prices; None if no bar left the price of a fill in doubt."""
     stopped: Stop | None = None
     """When and why trading stopped; None if the book could trade to the end or never traded."""
     unused: dict[str, str] = {}
@@ -152,6 +155,9 @@ def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
 
 def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
     """Yield what to know before quoting a sweep. A caveat that several runs have is worded as for the best."""
+    for best in ranked(outcomes)[:1]:
+        total_pct = best.metrics.get("total_return_pct") or 0.0
+        yield from pessimistic_caveat(total_pct, best.pessimistic_return_pct, "the best run's")
     yield from without_effect(outcomes)
     yield from {kind: text for one in ranked(outcomes)[::-1] for kind, text in one.unmodeled.items()}.values()
     for name in sorted({name for outcome in outcomes for name in outcome.unfunded}):

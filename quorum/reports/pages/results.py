@@ -15,6 +15,7 @@ from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRe
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import Exposure
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
+from quorum.reports.measures.pessimistic import pessimistic_return_pct
 from quorum.reports.measures.routine import by_importance
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
@@ -173,7 +174,7 @@ def read_results(
     fall = deepest_drawdown(curve.times, curve.values)
     summary = Summary(
         **_ended(book, watch, prices, (start, end), orders, votes, facts, (*debts, *trading.slippage.caveats())),
-        pessimistic_return_pct=_pessimistic(book, float(marks.equity[-1]), facts),
+        pessimistic_return_pct=pessimistic_return_pct(book, float(marks.equity[-1]), _extra_cost(facts)),
         log=run.log_mode(),
         end_equity=float(marks.equity[-1]),
         open_trades=len(trading.open()),
@@ -198,13 +199,12 @@ def unlogged(
     """Return the summary of a run without a log, which ended at `end` with this equity."""
     orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
     fields = _ended(book, watch, prices, span, orders, None, facts, caveats.final_debt(equity, book.currency))
-    fields["pessimistic_return_pct"] = _pessimistic(book, equity, facts)
+    fields["pessimistic_return_pct"] = pessimistic_return_pct(book, equity, _extra_cost(facts))
     return Unlogged(**fields, log="none", end_equity=equity, orders=orders, fills=log.counts[OrderFilled])
 
 
-def _pessimistic(book: Book, equity: float, facts: dict[str, Any]) -> float | None:
-    doubt = facts.get("fill_doubt")
-    return round(((equity - doubt) / float(book.cash) - 1) * 100, 6) if doubt else None
+def _extra_cost(facts: dict[str, Any]) -> float:
+    return facts.get("fill_doubt") or 0.0
 
 
 def _ended(

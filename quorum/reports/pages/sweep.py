@@ -14,7 +14,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from quorum.reports.measures.metrics import CURVE_METRICS
+from quorum.reports.measures.metrics import CURVE_METRICS, PESSIMISTIC
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.figures import Trace, scatter
 from quorum.reports.pages.tables import AMOUNT, COUNT, TEXT, Columns
@@ -44,7 +44,7 @@ def outcome_columns(outcomes: Sequence[Outcome], **more: pa.DataType) -> Columns
     `more` adds further fields of `Outcome`, each with its type. A failed run has no figures.
     """
     figures = dict.fromkeys(("orders", "fills", "breakers"), COUNT) | dict.fromkeys(("fees", "end_equity"), AMOUNT)
-    figures |= {metric.name: AMOUNT for metric in CURVE_METRICS} | more
+    figures |= {metric.name: AMOUNT for metric in (*CURVE_METRICS, PESSIMISTIC)} | more
     return {
         **{place: _setting_column(place, outcomes) for place in _places(outcomes)},
         **{name: (kind, partial(_of_outcome, name)) for name, kind in figures.items()},

@@ -18,7 +18,8 @@ from quorum.display.formats import measured, moment, number, parse_iso, percent,
 from quorum.reports.luck.verdict import Finding
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.curves import monthly_returns
-from quorum.reports.measures.metrics import ACTIVITY_METRICS, PESSIMISTIC, SHOWN_METRICS, Metric
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
+from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.routine import most_important
 from quorum.reports.measures.trades import Change
 from quorum.reports.measures.trading_days import TradingDays
@@ -35,8 +36,6 @@ from quorum.storage.rundir import Prices, RunDir
 
 CURVE_POINTS = 2_000
 """Maximum number of points of the equity curve: the days of five years."""
-DOUBTFUL_SHARE, DOUBTFUL_PCT = 0.25, 1.0
-"""Pessimistic fills get a caveat if they take both this share of the return and this many percentage points."""
 LATER_TRIALS = "Trials are counted up to this run. `quorum explain RUN` also counts later ones, and shows the tests."
 
 
@@ -279,21 +278,9 @@ def _luck(run: Measured) -> Luck:
 
 def remarks_of(summary: Summary | Unlogged) -> Remarks:
     """Return a run's caveats, the most important apart from the rest, and its assumptions."""
-    first, others = most_important([*[PARTIAL] * summary.interrupted, *_doubt(summary), *summary.caveats])
+    doubt = pessimistic_caveat(100 * (summary.end_equity / summary.start_equity - 1), summary.pessimistic_return_pct)
+    first, others = most_important([*[PARTIAL] * summary.interrupted, *doubt, *summary.caveats])
     return Remarks(first, others, [each for each in (summary.decided_by, *summary.notes, *_facts(summary)) if each])
-
-
-def _doubt(summary: Summary | Unlogged) -> Iterator[str]:
-    """Yield a caveat if much of the return depends on prices that the bars leave in doubt."""
-    if (pessimistic := summary.pessimistic_return_pct) is not None:
-        total = 100 * (summary.end_equity / summary.start_equity - 1)
-        is_ruined = pessimistic < -100  # noqa: PLR2004 - all of the capital
-        if total - pessimistic > max(DOUBTFUL_SHARE * abs(total), DOUBTFUL_PCT):
-            yield (
-                f"{PESSIMISTIC.label}, the return is {number(pessimistic)} % instead of {number(total)} %. The bars do"
-                " not show at what price these orders would have filled; repeat the backtest on shorter bars."
-                + (" A loss can exceed 100 % here, because the trades keep their sizes." if is_ruined else "")
-            )
 
 
 def _facts(summary: Summary | Unlogged) -> Iterator[str]:

@@ -37,6 +37,7 @@ from quorum.reports.measures.caveats import of_columns, of_fallback, of_web_sear
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.pessimistic import pessimistic_return_pct
 from quorum.reports.measures.price_samples import PriceSampler, price_times
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch, ranked
 from quorum.reports.measures.trading_days import TradingDays
@@ -256,7 +257,7 @@ class SharedData:
             trades=len(closed_at),
             ends_open=ends_open,
         )
-        return self._measured(counted, run, log, times, equity)
+        return self._measured(counted, run, log, times, equity, run.exchange.doubt)
 
     @gc_paused()
     def by_shortcut(self, book: Book, setting: Setting) -> Outcome | None:
@@ -272,7 +273,8 @@ class SharedData:
         if traded is None:
             return None
         log.watch.holdings[book.instruments[0].id] = traded.holdings
-        return self._measured(replace(traded.counted, setting=setting), run, log, traded.times, traded.equity)
+        counted = replace(traded.counted, setting=setting)
+        return self._measured(counted, run, log, traded.times, traded.equity, traded.doubt)
 
     @cached_property
     def _shortcut(self) -> Shortcut:
@@ -280,8 +282,10 @@ class SharedData:
 
         return Shortcut(self.frames, calendars(self._book)[0])
 
-    def _measured(self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats) -> Outcome:
-        """Complete an outcome that has only its counts."""
+    def _measured(
+        self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats, doubt: float
+    ) -> Outcome:
+        """Complete an outcome that has only its counts. `doubt` is what pessimistic fills would have cost more."""
         book, watch, (prices, days) = run.desk.book, log.watch, self._prices(run.desk.book)
         start, end, cash = int(times[0]), int(times[-1]), days.cash_returns(times, book)
         held = buy_and_hold(times, total_return(prices, watch.actions), book)
@@ -290,6 +294,7 @@ class SharedData:
             counted,
             end_equity=float(equity[-1]),
             metrics=measure(CURVE_METRICS, curve_of(book, days, times, equity, held, watch.stopped_at(start, end))),
+            pessimistic_return_pct=pessimistic_return_pct(book, float(equity[-1]), doubt),
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
             unfunded=tuple(watch.unfunded(book, end)),

@@ -80,7 +80,8 @@ def run_sweep(
 
 def _study_row(outcome: Outcome) -> StudyRow:
     note = "" if outcome.traded_to_the_end else "stopped early" if outcome.fills else "never traded"
-    return StudyRow(dict(outcome.setting), dict(outcome.metrics), outcome.failure or note)
+    more = {"pessimistic_return_pct": outcome.pessimistic_return_pct, "trades": outcome.trades}
+    return StudyRow(dict(outcome.setting), {} if outcome.failure else outcome.metrics | more, outcome.failure or note)
 
 
 def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:

@@ -25,7 +25,7 @@ from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_watch import Holdings
 from quorum.research.experiments.sweep_decimals import Ledger, Turns, in_decimals
 from quorum.research.experiments.sweep_loops import ERROR, MAX_UNITS, Average, Terms, account, cross, decide
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import Side
 from quorum.storage.spool import Scratch
@@ -44,6 +44,8 @@ class Traded(NamedTuple):
     holdings: Holdings
     times: Ints
     equity: Floats
+    doubt: float
+    """What its fills would have cost more at pessimistic prices, in the book's currency."""
 
 
 def _tick_of(plain_book: Book) -> Decimal:
@@ -56,11 +58,14 @@ class Shortcut:
     def __init__(self, frames: Sequence[Frame], calendar: Calendar | None) -> None:
         """Take the market data of one instrument."""
         self._times = np.concatenate([each.observed_at for each in frames])
-        columns = (np.concatenate([each.values[:, column] for each in frames]) for column in (0, 3, 4))
-        self._opens, self._closes, self._volumes = columns
+        columns = (np.concatenate([each.values[:, column] for each in frames]) for column in range(5))
+        self._opens, self._highs, self._lows, self._closes, self._volumes = columns
         bar_ns, count = int(frames[0].values[0, 5]), len(self._times)
         are_apart = count > 1 and np.diff(np.concatenate([each.number for each in frames])).min() >= bar_ns
         is_regular = are_apart and all(_are_bars(each, bar_ns, calendar) for each in frames)
+        self._starts = np.concatenate([each.number for each in frames])
+        if calendar:
+            self._starts = calendar.trading_span(self._starts, self._starts + bar_ns, np.full(count, bar_ns))[0]
         self._series = frames[0].series
         self._bar_ns = bar_ns if is_regular else 0
         self._range = min(self._opens.min(), self._closes.min()), max(self._opens.max(), self._closes.max())
@@ -124,7 +129,17 @@ class Shortcut:
             trades=int((was_open & (np.diff(sides) != 0)).sum()),
             ends_open=bool(sides[-1]),
         )
-        return Traded(counted, holdings, *self._marked(book, at, ledger.accounts, ledger.scale))
+        return Traded(
+            counted, holdings, *self._marked(book, at, ledger.accounts, ledger.scale), self._doubt(book, ledger)
+        )
+
+    def _doubt(self, book: Book, ledger: Ledger) -> float:
+        """Return the sum of `Costs.doubt` over the fills, which are those of market orders just after an open."""
+        rows, instrument = ledger.filled, book.instruments[0]
+        units = np.diff(ledger.accounts[:, 1]).astype(np.float64) * float(instrument.lot_size * instrument.multiplier)
+        late_ns = np.maximum(self._times[rows - 1] + book.venue.latency_ms * NS_PER_MS - self._starts[rows], 0)
+        moves = np.where(units > 0, self._highs[rows], self._lows[rows]) - self._opens[rows]
+        return float((units * moves * np.sqrt(late_ns / (self._times[rows] - self._starts[rows]))).sum())
 
     def _available_lots(self, book: Book, rows: Ints) -> Floats:
         """Return how many lots are sure to fill in these bars. One without volume may be a suspension, so it has 0."""

@@ -15,8 +15,10 @@ import { dataTable } from "../parts/table.js";
 const MAX_VALUES = 60;
 const METRICS = {
   total_return_pct: ["Return", format.signedPercent],
+  pessimistic_return_pct: ["Pessimistic fills", format.signedPercent],
   max_drawdown_pct: ["Max drawdown", format.percent],
   sharpe: ["Sharpe ratio", format.fixed],
+  trades: ["Trades", format.count],
 };
 
 /** The row that is being replayed or has failed to, with its study. */

@@ -110,7 +110,11 @@ class Readers:
 
 
 class Subscription:
-    """One sequencer's view of the input topics. It keeps `offsets` at the next offset to read in each partition."""
+    """Reads the input topics for one sequencer, the worker that orders a book's inputs into its journal.
+
+    Subscriptions share a Kafka reader where they can. Each updates its own `offsets`, which are the next offsets to
+    read in each partition.
+    """
 
     def __init__(
         self,

@@ -45,7 +45,10 @@ _MIN_LEVELS = {
 def configure(
     worker: str, *, level: int = logging.INFO, secrets: Iterable[str] = (), stream: TextIO | None = None
 ) -> None:
-    """Send all logs of this process to standard error only. The command line calls this once."""
+    """Send all logs of this process to `stream`, by default standard error, with `secrets` hidden.
+
+    Each call replaces the previous setup.
+    """
     out = stream or sys.stderr
     _send(logging.StreamHandler(out), (PlainFormatter if out.isatty() else JsonFormatter)(worker, secrets), level)
 

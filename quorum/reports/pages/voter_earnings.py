@@ -154,7 +154,7 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
     """Reasons to doubt a share even if its interval excludes zero."""
 
     def notes(self) -> Iterator[str]:
-        """Yield what to know before acting on a figure."""
+        """Yield the notes on the voters' earnings: the conclusion, what the columns mean, and caveats."""
         yield " ".join((self._conclusion(), *self.caveats))
         yield (
             f"The run was replayed with each of the {len(self.coalitions)} combinations of its voters. Share: what a"

@@ -53,7 +53,10 @@ class Prices:
         return self._floats[PRICE, : self._count]
 
     def extend(self, frame: Frame, rows: Ints, seqs: Ints, bar_ns: int) -> None:
-        """Append rows of a frame. `bar_ns` is the length of the book's own bars."""
+        """Append the given `rows` of a batch of market events, whose positions in the journal are `seqs`.
+
+        `bar_ns` is the book's bar length. A bar of that length that is late or repeated does not change the price.
+        """
         kind, number, values = frame.kind[rows], frame.number[rows], frame.values[rows].T
         lo, hi = self._count, self._count + len(rows)
         if hi > self._ints.shape[1]:

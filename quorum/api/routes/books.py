@@ -111,7 +111,7 @@ async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Positi
     health = health_of(sources, sources.find(book))
     moment = Moment(
         id=book,
-        state=timeline.state_at(seq),
+        state=timeline.state_at(seq) if health or seq < timeline.last_seq else timeline.final_state(),
         first_seq=first,
         last_seq=timeline.last_seq,
         first_at=timeline.priced[0],

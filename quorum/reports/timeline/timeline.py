@@ -18,6 +18,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.money import add, plain, subtract
 from quorum.agents.common.snapshot import NEVER
 from quorum.reports.candles import Curve
 from quorum.reports.projection import Projection
@@ -310,6 +311,18 @@ class Timeline:
         if last is None or last[0] != moment:
             last = self._last_state = moment, self._project(seq).state(*moment)
         return last[1]
+
+    def final_state(self) -> BookState:
+        """Return a run's last state, with the profit of the day of its last price.
+
+        The closing mark is at the following midnight, where a new day's count would begin at zero.
+        """
+        marks = self.up_to(self.last_seq, 1, [EquityMarked])
+        seq = min([self.market.seq_by(self.priced[1]), *(x.seq - 1 for x in marks if x.observed_at >= self.priced[1])])
+        if seq < self.first_seq:
+            return self.state_at(self.last_seq)
+        priced, last = self.state_at(seq), self.state_at(self.last_seq)
+        return replace(last, pnl_today=plain(add(priced.pnl_today, subtract(last.pnl, priced.pnl))))
 
     def orders_at(self, seq: int) -> list[OrderRequested]:
         """Return the orders that were working after a journal entry, as they were requested."""

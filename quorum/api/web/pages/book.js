@@ -36,6 +36,7 @@ export async function bookPage(route) {
     reading.then((found) => tradingCards(route, found, isPast)),
   ]);
   const { state } = moment;
+  const asShown = { ...state, at: Math.min(state.at, moment.last_at) }; // a run's closing mark is after its last price
   const badges = [moneyBadge(health ?? moneyOf(book)), health && statusBadge(health.state)];
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
@@ -56,14 +57,14 @@ export async function bookPage(route) {
     caveats(moment.caveats.filter((each) => !hasResult || !summary.caveats.includes(each))),
     h("div.moment.stack", { class: isPast && "past" },
       slider(moment, isPast),
-      !hasResult && figures(book, state, isPast ? null : health),
+      !hasResult && figures(book, asShown, isPast ? null : health),
       haltNote(book, state),
       health && !isPast && lockNotes(book, health),
       h("div.workbench",
         chart,
         h("div.beside.stack", { tabindex: 0 }, trade || [
           isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
-          positionsCard(state, listed.instruments, health), hasResult && figures(book, state, null),
+          positionsCard(state, listed.instruments, health), hasResult && figures(book, asShown, null),
           whyNotCard(whyNot || await readWhyNot(), state.instruments.length > 1), votesCard(listed), pendingCard(state),
         ]),
       ),

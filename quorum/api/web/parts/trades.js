@@ -10,6 +10,8 @@ import { dataTable, tableState } from "./table.js";
 
 const BARS_AROUND = 40;
 const MAX_FILLS = 10;
+/** Clamps that follow from the signal and not from a limit, as in agents/common/sizing.py. */
+const SCALINGS = ["conviction", "confidence_threshold", "fraction"];
 const FILTERS = new Map(Object.entries({
   all: () => true, winners: ({ net }) => net > 0, losers: ({ net, closed }) => closed && net <= 0,
   open: ({ closed }) => !closed, long: (trade) => trade.side === "long", short: (trade) => trade.side === "short",
@@ -36,6 +38,7 @@ export function readTrades(csv) {
 }
 
 export const chosenOf = (trades) => trades.find(({ id }) => id === Number(current().trade));
+const isLimited = ({ clamps = [] }) => clamps.some(({ limit }) => !SCALINGS.includes(limit));
 const toChart = () => document.querySelector("[aria-label=Chart]")?.scrollIntoView({ block: "nearest" });
 
 /** Show a trade on the chart, with some bars before and after it. `end` is the book's last time. */
@@ -108,7 +111,7 @@ export function tradeCard(trade, trades, book, entries) {
       ],
       asked && folded("What the models were shown", shownIn(asked.event)),
       proposal && h("p", prose(proposal.event.reason)),
-      approval && folded(approval.event.clamps ? "Risk reduced it" : "Risk approved it", said(approval), evidence(approval.event)),
+      approval && folded(isLimited(approval.event) ? "Risk reduced it" : "Risk approved it", said(approval), evidence(approval.event)),
       h("p", whyLink(order, sentence)),
       [...new Map(fills.map((each) => [each.event.id, each])).values()].slice(0, MAX_FILLS)
         .map((fill) => caption(time(fill.event.occurred_at), " ", fill.sentence)),

@@ -205,6 +205,19 @@ def test_a_job_accepts_the_book_that_it_fits_to_many_instruments(desk: Desk, dra
     assert desk.ended(desk.start(base="archives/many", **draft)).error == ""
 
 
+def test_an_archive_is_listed_under_any_name_but_not_behind_a_link(tmp_path: Path) -> None:
+    root, names = tmp_path / "root", ["a_stk", "runs/archives/mine"]
+    (tmp_path / "TOY.csv").write_bytes(daily_csv())
+    assert quorum("import", tmp_path / "TOY.csv", "--into", tmp_path / "outside").code == 0
+    for name in (*names, ".hidden/data", "importing"):
+        shutil.copytree(tmp_path / "outside", root / name)
+    (root / "link").symlink_to(tmp_path / "outside")
+    (root / "up").symlink_to(tmp_path)
+    space = workspace.Workspace(root)
+    space.unfinished.add("importing")
+    assert space.archives() == names
+
+
 def test_a_strangers_run_brings_no_endpoint_into_the_workspace(desk: Desk) -> None:
     run = desk.root / "runs/theirs"
     assert quorum("replay", desk.root / "b.yaml", "--out", run, "--no-report").code == 0

@@ -13,9 +13,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from importlib.util import find_spec
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from quorum.archive.instruments import catalog
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
@@ -29,10 +31,13 @@ from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.storage.book.files import parse_settings, with_instruments
 from quorum.storage.book.starter import SCHEMA_FILE
+from quorum.storage.rundir import BOOK
 
 UPLOADS, ARCHIVES, RUNS, CASSETTE = "uploads", "archives", "runs", "cassette"
 MIN_FREE_BYTES = 256 << 20
 """Left on the disk for the logs of live books."""
+MAX_DEPTH, MAX_SEARCHED = 3, 2_000
+"""How many levels and how many folders are searched for archives."""
 KINDS = (*VOTERS, *HOSTED, "comprehend", "python", "agent")
 """Voters that run nothing but Python files, which can be trusted by their digests."""
 _CHAT = re.compile(r"claude-[a-z]{4,}-[\d-]+|gpt-[4-9][\d.o]*(-mini|-nano)?")
@@ -48,9 +53,26 @@ class Workspace:
         """What jobs are creating. It is not listed, so nothing builds on a file that a cancel would remove."""
 
     def archives(self) -> list[str]:
-        """Return the folders into which `quorum import`, uploads, downloads and `quorum demo` write data."""
-        found = self._listed("archive", f"{ARCHIVES}/*", f"{RUNS}/archive", "out/*/archive")
-        return [name for name in found if (self.root / name).is_dir()]
+        """Return the folders that hold imported data, whatever their names, and those in the usual places.
+
+        An archive that was copied from a lake has no catalog, so only its place tells what it is.
+        """
+        usual = self._listed("archive", f"{ARCHIVES}/*", f"{RUNS}/archive", "out/*/archive")
+        return sorted({*self._cataloged(), *(name for name in usual if (self.root / name).is_dir())})
+
+    def _cataloged(self) -> Iterator[str]:
+        """Yield the folders that have a catalog of instruments. The search follows no link, and enters no run."""
+        queue = [self.root]
+        for folder in islice(queue, MAX_SEARCHED):  # the queue grows meanwhile, so the nearest folders come first
+            place = folder.relative_to(self.root)
+            if place.as_posix() in self.unfinished:
+                continue
+            if place.parts and os.path.lexists(folder / catalog.KEY):
+                yield place.as_posix()
+            elif len(place.parts) < MAX_DEPTH and not (place.parts and os.path.lexists(folder / BOOK)):
+                with suppress(OSError), os.scandir(folder) as entries:
+                    names = (each.name for each in entries if each.is_dir(follow_symlinks=False))
+                    queue += sorted(folder / name for name in names if name[0].isalnum() and name.isprintable())
 
     def books(self) -> dict[str, dict[str, Any]]:
         """Return the workspace's book files by name, each with its unvalidated `models`.

@@ -75,7 +75,7 @@ def guard_keys(code: Code) -> None:
     if not gets_keys(code) and withhold_keys():
         from logging import getLogger  # noqa: PLC0415 - a replay starts faster without it
 
-        getLogger("quorum.trust").warning("%s runs without your keys until `quorum strategy trust FILE`", code)
+        getLogger("quorum.trust").warning("%s runs without your keys until `%s`", code, code.trust_command)
 
 
 @contextmanager

@@ -31,7 +31,7 @@ class UntrustedError(BookError):
             f"{code} was a function, which only its notebook can run; continue there, or replay it from a file"
             if is_function(code)
             else f"{code} is not trusted on {gethostname()}; read that version of the file, then run"
-            " `quorum strategy trust FILE` there"
+            f" `{code.trust_command}` there, in its folder"
         )
 
 

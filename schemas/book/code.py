@@ -39,6 +39,12 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
         return " + ".join([f"{self.file} ({self.sha256[:8]})", *map(str, self.files or ())])
 
     @property
+    def trust_command(self) -> str:
+        """The command that trusts the file. An odd name becomes FILE, because a stranger's log may have chosen it."""
+        name = self.file if re.fullmatch(r"\w[\w .-]*\.py", self.file) else "FILE"
+        return f'quorum strategy trust "{name}"' if " " in name else f"quorum strategy trust {name}"
+
+    @property
     def has_portfolio(self) -> bool:
         """Whether the file's strategy returns portfolio weights, judged from its source without running it."""
         return _MARKS_WEIGHTS.search(self.source) is not None

@@ -11,6 +11,7 @@ from quorum.agents.common.changes import Outstanding, change_refusal, difference
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
+from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import (
@@ -23,7 +24,7 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.host.host import Host
-from quorum.strategies.runtime import live
+from quorum.strategies.runtime import UntrustedError, live
 from tests.agents.answers import canceled, filled, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet
 from tests.agents.scene import Scene, all_of, cancels, only
@@ -203,3 +204,11 @@ def test_an_edit_does_not_buy_back_what_a_ladder_has_sold() -> None:
     scene.send(filled(orders_in(fill_all(scene, scene.market([100])))["exit"], 110))
     assert not orders_in(scene.change(rule_book(rule_file(f"{body}  # edited"))) + scene.market([110, 110], start=2))
     assert scene.held() == 50
+
+
+@pytest.mark.parametrize(
+    ("file", "shown"),
+    [("rsi.py", "rsi.py"), ("my rsi.py", '"my rsi.py"'), *((x, "FILE") for x in (".", "../a.py", "-a.py", "$(id).py"))],
+)
+def test_the_command_that_trusts_a_file_is_safe_to_paste(file: str, shown: str) -> None:
+    assert f"`quorum strategy trust {shown}`" in str(UntrustedError(Code.of(file, "")))

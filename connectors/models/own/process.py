@@ -124,7 +124,7 @@ def _environment(code: Code | None) -> dict[str, str]:
 
 def untrusted(code: Code) -> Answer:
     """Return the failure of a voter whose file may not run."""
-    return no_opinion("unavailable", f"{code} is not trusted on this machine; run `quorum strategy trust FILE`")
+    return no_opinion("unavailable", f"{code} is not trusted on this machine; run `{code.trust_command}`")
 
 
 def kill_group(process: subprocess.Popen[bytes]) -> None:

@@ -124,7 +124,7 @@ def _book(book: Book, settings: list[str], without: list[str], added: list[str],
         check_code(changed)
     except UntrustedError as error:
         if error.code == book.strategy.rule:
-            advice = f"name your copy with --rule {error.code.file}, or run `quorum strategy trust FILE`"
+            advice = f"name your copy with --rule {error.code.file}, or run `{error.code.trust_command}`"
             raise BookError(f"{error.code} is not trusted; {advice}") from None
         raise
     return changed

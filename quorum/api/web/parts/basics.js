@@ -9,7 +9,8 @@ export const badge = (text, tone) => h("span.badge", { class: tone }, text);
 /** Say what is at stake, from a book's health or `moneyOf`. Each kind has its own words, sign and frame. */
 export const moneyBadge = ({ money, money_text }) => h("span.badge.money", { class: money }, money_text);
 export const empty = (...text) => h("p.empty", text);
-export const alarm = (...text) => h("p.alarm", { role: "alert" }, text);
+/** Show an error. It gets a capital only if it begins with a plain word, and not with a file name, a path or a setting. */
+export const alarm = (...text) => h("p.alarm", { role: "alert", class: /^[a-z]+,? /.test(text.flat()[0]) && "worded" }, text);
 export const caption = (...text) => h("p.caption", text);
 export const time = (ns) => h("time", format.time(ns));
 export const side = (word) => h("span.side", { class: word.toLowerCase() }, word.toUpperCase());

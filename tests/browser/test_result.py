@@ -133,7 +133,8 @@ def test_the_end_of_a_run_has_the_profit_of_its_last_day(tab: Page, made: Made) 
 
 def test_the_size_that_a_rule_asks_for_is_no_reduction_by_risk(tab: Page, made: Made) -> None:
     made.server.log_in(tab)
-    visit(tab, "book", book="run:turtle", trade=3)
+    visit(tab, "result", book="run:turtle")
+    press(tab, "Trade 3")
     expect(card(tab, "Trade")).to_contain_text("fraction cut")
     expect(card(tab, "Trade")).not_to_contain_text("Risk reduced it")
 

@@ -88,7 +88,7 @@ function columns(chosen) {
       h("a.cut", { href: url({ page: "result", book: id }), title: label }, name(label)), " ",
       summary ? summary.interrupted && badge("partial", "bad") : badge("incomplete", "bad"),
       warnings.length > 0 && h("span.badge.warn", { title: warnings.join("\n").replaceAll("`", "") },
-        summary.stopped ? "stopped" : format.plural(warnings.length, "warning")),
+        summary.stopped ? "stopped" : "caveats"),
       editButton(run), noteOf(run),
     ];
   }

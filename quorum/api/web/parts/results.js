@@ -20,8 +20,10 @@ export function resultOverview(sheet) {
   const { luck, costs, remarks } = sheet.result;
   const isReturn = (label) => label === "Return" || label.startsWith("Pessimistic");
   const headline = ({ label, value, detail }) => tile(label, h("span", { class: isReturn(label) && SIGNS[value[0]] }, value), detail);
-  const others = [...remarks.other_caveats, ...remarks.assumptions];
-  const more = remarks.other_caveats.length ? `${format.plural(remarks.other_caveats.length, "more caveat")}, assumptions` : "Assumptions";
+  const shown = [...remarks.caveats, ...remarks.other_caveats];
+  const rest = shown.splice(remarks.caveats.length || 1); // a routine caveat is shown if there is no other
+  const others = [...rest, ...remarks.assumptions];
+  const more = rest.length ? `${format.plural(rest.length, "more caveat")}, assumptions` : "Assumptions";
   return h("div.sheet",
     tiles(sheet.result.tiles.map(headline)),
     card("Equity",
@@ -33,7 +35,7 @@ export function resultOverview(sheet) {
     ),
     card(["Luck or skill", badge(...FINDINGS[luck.finding])], h("p", prose(luck.sentence)), luck.note && caption(prose(luck.note))),
     card("Before you quote this",
-      caveats(remarks.caveats),
+      shown.length ? caveats(shown) : caption("This run has no caveats. Its figures rest on these assumptions."),
       others.length > 0 && folded(`${more} and details`, h("ul.remarks", others.map((text) => h("li", prose(text))))),
     ),
     card("Costs", h("dl.costs", costs.map(({ label, text, detail }) =>

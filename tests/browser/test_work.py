@@ -129,6 +129,8 @@ def test_the_heat_map_of_a_sweep_has_each_return_in_its_cell(toy: Page) -> None:
     rows.sort(key=lambda row: (row["strategy.with.buy"], float(row["risk.order_pct"])))
     cells = [f"{abs(float(row['total_return_pct'])):.2f}" for row in rows]
     expect(card(toy, "Heat map").get_by_role("cell")).to_contain_text(cells)
+    toy.set_viewport_size({"width": 390, "height": 844})
+    assert card(toy, "Heat map").locator(".scroll").evaluate("x => x.scrollWidth <= x.clientWidth")
     assert_accessible(toy)
 
 
@@ -178,6 +180,14 @@ def test_runs_are_sorted_by_a_parameter_named_and_deleted(toy: Page) -> None:
     expect(names).to_have_text([DEFUSED])
     expect(dialog).to_have_count(0)
     assert [each.name for each in Path("runs").iterdir()] == ["c"]
+
+
+def test_an_incomplete_run_can_be_named_but_not_deleted(toy: Page) -> None:
+    assert quorum("replay", "toy.yaml", "--out=runs/a", "--no-report").code == 0
+    Path("runs/a/summary.json").unlink()
+    visit(toy, "books")
+    press(toy, "Edit a")
+    expect(toy.get_by_role("dialog").get_by_role("button")).to_have_text(["Cancel", "Save"])
 
 
 def run_jobs_after(code: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,8 @@ import { current, refresh, url } from "../lib/route.js";
 import { alarm, button, caption, field, name, prose } from "./basics.js";
 import { canKeep, checkServer } from "./frame.js";
 
+/** The server deletes no incomplete run, since it may still be running. A study has no `summary`. */
+const isFinished = ({ summary }) => summary !== null;
 const pathOf = (id) => `/results/${encodeURIComponent(id)}`;
 
 /** Show a dialog whose main button runs `act`. It closes once that has succeeded, and otherwise says why not. */
@@ -25,7 +27,7 @@ function ask(title, content, submit, act, other) {
     if (error && !dialog.open) show();
     refresh();
   }
-  const cancel = button("Cancel", () => dialog.close(), { autofocus: !other });
+  const cancel = button("Cancel", () => dialog.close(), { autofocus: other === undefined });
   const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.open || dialog.remove() },
     h("form.stack", { onsubmit }, h("h2", name(title)), content, outcome, h("div.controls", other, cancel, submit)));
   const show = () => document.body.appendChild(dialog).showModal();
@@ -40,7 +42,7 @@ function edit(result) {
   const headers = { "Content-Type": "application/json" };
   const save = () =>
     send("PUT", apiUrl(`${pathOf(id)}/label`), { headers, body: JSON.stringify({ title: named.value, note: noted.value }) });
-  const instead = button("Delete…", () => {
+  const instead = isFinished(result) && button("Delete…", () => {
     dialog.close();
     confirmDeleting([result]);
   }, { class: "danger apart" });
@@ -69,6 +71,6 @@ export const editButton = (result) =>
   canKeep() && button("Edit…", () => edit(result), { class: "quiet", "aria-label": `Edit ${bookName(result.id)}` });
 
 export const deleteButton = (results) =>
-  canKeep() && button(`Delete ${results.length}…`, () => confirmDeleting(results), { class: "danger", key: "delete" });
+  canKeep() && results.every(isFinished) && button(`Delete ${results.length}…`, () => confirmDeleting(results), { class: "danger", key: "delete" });
 
 export const noteOf = ({ label: { note } }) => note && h("p.remark", { dir: "auto", title: note }, note);

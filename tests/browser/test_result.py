@@ -136,7 +136,9 @@ def test_the_size_that_a_rule_asks_for_is_no_reduction_by_risk(tab: Page, made: 
     visit(tab, "result", book="run:turtle")
     press(tab, "Trade 3")
     expect(card(tab, "Trade")).to_contain_text("fraction cut")
-    expect(card(tab, "Trade")).not_to_contain_text("Risk reduced it")
+    approvals = card(tab, "Trade").locator("details", has_text="fraction cut").all_text_contents()
+    assert [each.startswith("Risk reduced it") for each in approvals] == [False, False, False, True]
+    assert ["_pct cut" in each for each in approvals] == [False, False, False, True]  # the fourth unit meets a limit
 
 
 def test_a_portfolio_opens_on_its_weights_and_contributions(tab: Page, made: Made) -> None:

@@ -303,7 +303,7 @@ def test_looking_at_a_run_executes_none_of_its_code(kind: str, monkeypatch: pyte
     with serving(Path("run")) as server:
         client = server.client()
         book = client.get("/api/v1/books").json()["runs"][0]["id"]
-        for page in ("state", "events", "why-not", "settings", "figures", "chart", "what-if"):
+        for page in ("state", "events", "why-not", "settings", "result", "chart", "what-if"):
             answer = client.get(f"/api/v1/books/{book}/{page}", params={"indicators": True} if page == "chart" else {})
             assert answer.status_code == 200, (page, answer.text)
     assert not has_run()

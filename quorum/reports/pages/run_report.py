@@ -231,7 +231,7 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
     )
     return {
         "s": summary,
-        "facts": msgspec.to_builtins(summary.run),
+        "facts": _without_folders(msgspec.to_builtins(summary.run)),
         "book": results.book,
         "start_ns": int(results.marks.times[0]),
         "end_ns": int(results.marks.times[-1]),
@@ -250,6 +250,13 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
         "commands": read_commands(run),
         **_models(results),
     }
+
+
+def _without_folders(facts: dict[str, Any]) -> dict[str, Any]:
+    """Name each archive without the folders above it. Reports are passed on, and a path can name its user."""
+    if not isinstance(facts.get("archive"), list):
+        return facts
+    return facts | {"archive": [each | {"path": Path(each["path"]).name} for each in facts["archive"]]}
 
 
 def _models(results: Results) -> dict[str, Any]:

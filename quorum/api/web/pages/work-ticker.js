@@ -3,7 +3,7 @@
 import { apiUrl, post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { refresh } from "../lib/route.js";
-import { button, caption, folded, name, select } from "../parts/basics.js";
+import { button, caption, name, select } from "../parts/basics.js";
 import { failure, whenEnded } from "../parts/jobs.js";
 import { awaitBase } from "./work-draft.js";
 import { entry, modelsHint, voterLabel } from "./work-form.js";
@@ -42,7 +42,8 @@ export function tickerForm({ ticker_models, missing }) {
       h("button", { disabled: state.isBusy }, "Download"),
     ),
     state.sentence && failure(state.sentence),
-    folded("Period and voters of the ticker",
+    h("details", { open: Boolean(request.start || request.end || models.length) }, // what is set is never hidden
+      h("summary", "Period and voters of the ticker"),
       h("div.group",
         h("div.entries", own("start", "First day", { type: "date" }), own("end", "Up to", { type: "date" })),
         h("div.controls",

@@ -65,7 +65,8 @@ def test_a_row_of_a_sweep_opens_as_a_run_with_its_figures_and_is_no_new_trial(to
     assert len(rows) == 8 >= len(tried) > 1
     for rank, row in enumerate(rows, 1):
         succeed(f"replay runs/toy-sweep --row {rank}")
-        metrics = json.loads(Path(f"runs/toy-sweep-row-{rank}/summary.json").read_bytes())["metrics"]
+        summary = json.loads(Path(f"runs/toy-sweep-row-{rank}/summary.json").read_bytes())
+        metrics = summary["metrics"] | {"pessimistic_return_pct": summary["pessimistic_return_pct"]}
         assert {name: metrics[name] for name in row.metrics} == row.metrics
     shutil.rmtree("runs/toy-sweep-row-7")
     url = "/api/v1/studies/study:toy-sweep/rows"

@@ -57,6 +57,9 @@ WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     "/api/v1/drafts": ("replay", {"base": "run:demo"}),
     "/api/v1/jobs": ("work", {"base": "run:demo", "action": "replay"}),
     **{path: ("work", {}) for path in (UPLOAD, "/api/v1/jobs/{job}", "/api/v1/jobs/{job}/link")},
+    "/api/v1/tickers": ("work", {"ticker": "NVDA"}),
+    "/api/v1/studies/{study}/rows/{rank}": ("work", {}),
+    **{path: ("work", {}) for path in ("/api/v1/results/{result}", "/api/v1/results/{result}/label")},
     EVENTS: ("publish", {"type": "TradeTicked", "id": "attack", "key": BTC, "price": 1.0, "size": 1.0}),
 }
 """The scope and a valid body of each route that changes something. A test fails if one is missing."""
@@ -287,7 +290,7 @@ def test_the_unspoiled_requests_send_commands(served: Target, headers: dict[str,
 @pytest.mark.parametrize(
     ("language", "tool", "command", "expected"),
     [
-        ("sh", "curl", ["sh", "-e"], ["run:demo", "BookPaused"]),
+        ("sh", "curl", ["sh", "-e"], ["run:demo", "pause for btc"]),
         ("python", sys.executable, [sys.executable], ["OrderRequested", "equity: "]),
         ("js", "node", ["node", "--input-type=module"], ["live:btc is at entry"]),
     ],

@@ -64,7 +64,7 @@ def get_report(book: BookId, sources: Served) -> FileResponse:
     if path is None:
         raise NotFoundError(f"{book} has no report; `quorum replay` writes one, unless it is given --no-report")
     # The folder may be a stranger's, so the file's scripts must never run as a page of this server.
-    name, policy = f"{book.partition(':')[2]}.html", {"content-security-policy": "sandbox; default-src 'none'"}
+    name, policy = f"{book.partition(':')[2]}.html", {"content-security-policy": "default-src 'none'; sandbox"}
     return FileResponse(path, headers=policy, media_type="application/octet-stream", filename=name)
 
 

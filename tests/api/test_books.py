@@ -141,7 +141,7 @@ def test_a_report_is_only_ever_a_download_and_never_a_link(run: Path, tmp_path: 
         answer = server.client().get(path)
         assert answer.content == report.read_bytes()
         assert answer.headers["content-disposition"].startswith("attachment")
-        assert answer.headers["content-security-policy"].startswith("sandbox;")
+        assert answer.headers["content-security-policy"].endswith("; sandbox")
         report.unlink()
         assert server.client().get(path).status_code == 404
         report.symlink_to(tmp_path / "secret")

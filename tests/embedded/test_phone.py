@@ -411,7 +411,7 @@ def test_a_paired_phone_follows_and_commands_a_paper_book(api: BotApi, tmp_path:
         api.statuses = {}
         api.write("/kill", EVE)
         pause = api.write("/pause")
-        api.expect("BookPaused")
+        api.expect("The pause for live")
     with paper():
         api.push(**pause)
         api.expect(REPEATED)
@@ -419,7 +419,7 @@ def test_a_paired_phone_follows_and_commands_a_paper_book(api: BotApi, tmp_path:
         api.expect(", paper")
         api.write("/kill")
         api.press(api.expect("Kill live?"), "Kill")
-        api.expect("KillSwitchPulled")
+        api.expect("The kill for live")
         wait_for(lambda: "killed" in quorum("status").out)
         api.expect("live: a fill\nPaper: ", len(entries(OrderFilled)))
     assert len(api.containing("a fill")) == len(entries(OrderFilled))

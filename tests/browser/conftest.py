@@ -38,12 +38,12 @@ def complaints() -> list[str]:
 def tab(browser: Browser, complaints: list[str]) -> Iterator[Page]:
     """A tab that fails its test on an exception, a console error or a request to another host."""
     page = new_page(browser)
-    problems: list[str] = []
+    problems: list[tuple[str, str]] = []  # each with its place
     requests: list[str] = []
     with page.context as context:
-        context.on("weberror", lambda error: problems.append(str(error.error.stack)))
-        context.on("console", lambda message: problems.append(message.text) if message.type == "error" else None)
+        context.on("weberror", lambda error: problems.append((str(error.error.stack), page.url)))
+        context.on("console", lambda x: problems.append((x.text, x.location["url"])) if x.type == "error" else None)
         context.on("request", lambda request: requests.append(request.url))
         yield page
-    assert [each for each in problems if not any(part in each for part in complaints)] == []
+    assert [(text, url) for text, url in problems if not any(part in text for part in complaints)] == []
     assert [each for each in requests if not each.startswith(("http://127.0.0.1:", "data:", "file:"))] == []

@@ -38,10 +38,25 @@ def page(tab: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, complaints:
 
 
 @pytest.fixture
-def toy(page: Page) -> Page:
+def toy(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Page:
     """The page, with an archive and the book toy.yaml."""
+    monkeypatch.chdir(tmp_path)
     Path("TOY.csv").write_bytes(daily_csv())
     assert quorum("import", "TOY.csv").code == quorum("new", "toy.yaml", "--rule", "rsi_reversion").code == 0
+    return opened_page(request)
+
+
+@pytest.fixture
+def demo(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Page:
+    """The page, after `quorum demo`."""
+    monkeypatch.chdir(tmp_path)
+    assert quorum("demo", "--days=30").code == 0
+    return opened_page(request)
+
+
+def opened_page(request: pytest.FixtureRequest) -> Page:
+    """Open the page once the data is there. An open page would ask for the form of an archive that is half written."""
+    page: Page = request.getfixturevalue("page")
     return page
 
 
@@ -134,20 +149,19 @@ def test_the_heat_map_of_a_sweep_has_each_return_in_its_cell(toy: Page) -> None:
     assert_accessible(toy)
 
 
-def test_after_the_demo_a_sweep_is_started_and_one_of_its_rows_opened(page: Page) -> None:
-    assert quorum("demo", "--days=30").code == 0
-    visit(page, "new")
-    expect(page.get_by_label("Start from")).to_have_value("out/demo/archive")
+def test_after_the_demo_a_sweep_is_started_and_one_of_its_rows_opened(demo: Page) -> None:
+    visit(demo, "new")
+    expect(demo.get_by_label("Start from")).to_have_value("out/demo/archive")
     for label, values in (("Buy", "35 to 45 by 5"), ("Order size, % of equity", "10, 2.5")):
-        page.get_by_label("Vary", exact=True).select_option(label=label)
-        page.get_by_label(f"Values of {label}").fill(values)
-    assert_accessible(page)
-    press(page, "Sweep 6 runs")
-    fifth = card(page, "Runs").get_by_role("row").nth(5).get_by_role("cell")
+        demo.get_by_label("Vary", exact=True).select_option(label=label)
+        demo.get_by_label(f"Values of {label}").fill(values)
+    assert_accessible(demo)
+    press(demo, "Sweep 6 runs")
+    fifth = card(demo, "Runs").get_by_role("row").nth(5).get_by_role("cell")
     buy, size, result = (fifth.nth(n).inner_text() for n in (1, 2, 3))
-    page.get_by_role("button", name="Open row 5").dblclick()
-    expect(page.get_by_role("heading", level=1)).to_contain_text("sweep-row-5")
-    expect(page.locator("main")).to_contain_text(result)
+    demo.get_by_role("button", name="Open row 5").dblclick()
+    expect(demo.get_by_role("heading", level=1)).to_contain_text("sweep-row-5")
+    expect(demo.locator("main")).to_contain_text(result)
     (run,) = Path("runs").glob("*-row-*")
     book = RunDir(run).book()
     assert (book.strategy.settings, book.risk.order_pct) == ({"buy": float(buy)}, float(size))

@@ -15,6 +15,8 @@ from contextlib import contextmanager
 
 BINDINGS = "QUORUM_KEYS"
 """Environment variable with the bindings: `HOST[:PORT]=VARIABLE`, separated by commas. The default port is 443."""
+JOB = "QUORUM_JOB"
+"""Environment variable that marks a job of `quorum serve`. It has the digests of the books that the server approved."""
 WITHHELD: dict[str, str] = {}
 """The variables that were taken out of `os.environ`."""
 VARIABLES: Mapping[str, str] = ChainMap(os.environ, WITHHELD)
@@ -29,6 +31,11 @@ _ADDRESS_WITH_PASSWORD = re.compile(r"://[^/\s:]*:[^/\s]+@")
 _KEPT = re.compile(rf"{BINDINGS}|QUORUM_TOKEN_(DIR|NAME)|RAY_AUTH_TOKEN(_PATH)?|(?i:(HTTPS?|WSS?|ALL)_PROXY)")
 """Settings that only look like keys, and the logins that Ray and HTTP clients take from the environment themselves."""
 _moving = threading.Lock()
+
+
+def is_job() -> bool:
+    """Return whether the web server has started this process, so that it may do less than a person at a terminal."""
+    return bool(os.environ.get(JOB))
 
 
 def keys_in(environment: Mapping[str, str], named: Collection[str] = ()) -> list[str]:

@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from functools import cache
@@ -18,6 +17,7 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
+from quorum.connectors.environment import is_job
 from quorum.connectors.extras import not_installed
 from quorum.schemas.errors import QuorumError
 
@@ -66,7 +66,7 @@ class _Embedded(msgspec.Struct):
 
 
 def _titan() -> Embed:
-    if os.environ.get("QUORUM_JOB"):
+    if is_job():
         raise QuorumError("documents.library: Titan's embeddings are paid outside a job's budget; use a terminal")
     from quorum.connectors.models import aws
     from quorum.connectors.models.provider import CallError

@@ -6,7 +6,6 @@ file, so code that reaches one by any other way gets no keys unless its digest i
 
 from __future__ import annotations
 
-import os
 import shlex
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -14,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from quorum.connectors.environment import WITHHELD, withhold_keys
+from quorum.connectors.environment import WITHHELD, is_job, withhold_keys
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_own_folder, is_shared_folder, is_trusted, own_folder, trust
 from quorum.schemas.book.code import Code
@@ -85,7 +84,7 @@ def claiming(folders: Iterable[Path]) -> Iterator[None]:
     Shared folders, such as Downloads, are left out. A job of the web UI trusts nothing, because only a person at a
     terminal may grant trust.
     """
-    claimed = set() if os.environ.get("QUORUM_JOB") else {x.resolve() for x in folders if not is_shared_folder(x)}
+    claimed = set() if is_job() else {x.resolve() for x in folders if not is_shared_folder(x)}
     _claimed.update(claimed)
     try:
         yield

@@ -10,6 +10,7 @@ import sys
 import threading
 
 from quorum.cli.main import run
+from quorum.connectors.environment import JOB
 from quorum.display.console import Bar
 from quorum.strategies.confined_process import limit
 
@@ -28,7 +29,7 @@ def _main(commands: list[list[str]], digests: list[str]) -> None:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
     # This forbids other books, untrusted code and calls outside a budget, also in child processes.
-    os.environ["QUORUM_JOB"] = " ".join(digests) or "no-book"
+    os.environ[JOB] = " ".join(digests) or "no-book"
     Bar.is_watched = True
     if commands[-1][0] != "paper":
         limit(MAX_BYTES, MAX_BYTES)

@@ -14,6 +14,7 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 from msgspec import Meta
 
+from quorum.connectors.environment import JOB, is_job
 from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.consent import admit, gets_keys
@@ -78,7 +79,7 @@ def book_digest(book: Book) -> str:
 
 def require_checked(book: Book, path: Path) -> None:
     """In a job started by the web server, raise BookError unless the book is exactly one that the server approved."""
-    if (job := os.environ.get("QUORUM_JOB")) and book_digest(book) not in job.split():
+    if is_job() and book_digest(book) not in os.environ[JOB].split():
         raise BookError(f"{path}: its settings changed after the server checked them; read them, then start again")
 
 
@@ -211,7 +212,7 @@ def named_code(path: Path) -> Code:
     In a job of the server, the text that was read must be trusted: the file may have changed since the server's check.
     """
     code = read_code(path)
-    if os.environ.get("QUORUM_JOB"):
+    if is_job():
         from quorum.strategies.runtime import require_trusted
 
         require_trusted(code)

@@ -15,6 +15,7 @@ from functools import cache, lru_cache
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec
 from math import fsum
+from operator import mul
 
 from quorum.connectors.voters.protocol import Answer, Opinion, abstention, computed
 from quorum.schemas.base import NS_PER_MIN
@@ -51,26 +52,23 @@ class TextVoter(ABC):
         if not texts:
             return NO_TEXT
         newest = max([part.observed_at for part in request.prompt if type(part) is TextPart or type(part) is PricePart])
-        weights, weighted, strongest, most = [], [], texts[0], 0.0
-        for part in texts:
-            score, weight = self.score(part.text), HALF_WEIGHT_AGE_NS / (HALF_WEIGHT_AGE_NS + newest - part.observed_at)
-            weights.append(weight)
-            weighted.append(weight * score)
-            if abs(score) > most:
-                strongest, most = part, abs(score)
-        return computed(self._vote(steady(fsum(weighted) / fsum(weights)), len(texts), strongest))
+        scores = [self.score(part.text) for part in texts]
+        weights = [HALF_WEIGHT_AGE_NS / (HALF_WEIGHT_AGE_NS + newest - part.observed_at) for part in texts]
+        mean = steady(fsum(map(mul, weights, scores)) / fsum(weights))
+        strongest = max(scores) if mean > 0.0 else min(scores)  # the quoted text is on the side of the mean
+        return computed(self._vote(mean, len(texts), texts[scores.index(strongest)]))
 
     def _vote(self, mean: float, count: int, strongest: TextPart) -> Opinion:
         strength, tone = abs(mean), f"{mean:+.2f}"
         action: Action = "HOLD" if strength < self.threshold else "BUY" if mean > 0.0 else "SELL"
         directed = action != "HOLD"
-        texts = "1 text scores" if count == 1 else f"{count} texts score"
+        texts, score = ("1 text", "scores") if count == 1 else (f"{count} texts", "score")
         return Opinion(
             action=action,
             confidence=steady(self.confidence(strength)),
-            reasoning=f"{texts} {tone} by the {self.lexicon} lexicon, newest first in weight; strongest is"
+            reasoning=f"{texts} {score} {tone} by the {self.lexicon} lexicon, newest first in weight; strongest is"
             f" {strongest.source} with {_quote(self.score, strongest.text)}.",
-            key_factors=(f"tone {tone}", f"{count} texts"),
+            key_factors=(f"tone {tone}", texts),
             risk_note="A word list misses irony, context and what the price knows already." if directed else "",
             horizon_ms=HORIZON_MS if directed else None,
         )

@@ -254,6 +254,20 @@ def test_a_lock_that_no_order_shows_is_named_as_the_obstacle() -> None:
         assert not rig.events(OrderRequested)
 
 
+def test_after_a_manual_close_the_command_that_unlocks_is_named() -> None:
+    with running() as rig, closing(rig.log.follower(3_600)) as follower:
+        rig.open_position()
+        rig.command(TradeRequested, instrument=BTC, target="flat")
+        rig.trade(3, 1_000.5)
+        rig.settle()
+        follower.catch_up()
+        timeline = follower.timelines[BOOK.name]
+        assert (
+            f"control trade {BOOK.name} {BTC} auto"
+            in why_not(timeline, timeline.last_seq).instruments[BTC][-1].sentence
+        )
+
+
 def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixture[str]) -> None:
     book = replace(BOOK, strategy=replace(BOOK.strategy, rule="none"))
     with running(book) as rig, closing(rig.log.follower(3_600)) as follower:

@@ -90,8 +90,9 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
         else:
             obstacles += [*_signals(timeline, book, instrument, held), *_setbacks(timeline, book, state, held)]
         obstacles += _waits(timeline, book, state, held)
-        if not obstacles and seq == timeline.last_seq and instrument.id in timeline.locked:
-            obstacles.append(Obstacle("position", "A side is locked until a new signal, or until you unlock it."))
+        if seq == timeline.last_seq and instrument.id in timeline.locked:
+            unlock = f"quorum control trade {book.name} {instrument.id} auto"
+            obstacles.append(Obstacle("position", f"A side is locked until a new signal, or until `{unlock}`."))
         found[instrument.id] = obstacles or [_waiting_for_rule(book, instrument, held)]
     if since is None:
         since = state.at - max(NS_PER_DAY, RECENT_BARS * book.features.bar_s * NS_PER_S)

@@ -255,7 +255,7 @@ def test_a_ticker_becomes_a_run_with_and_without_voters(
 
 
 def test_a_missing_extra_shows_its_command(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    command = not_installed("yfinance", "models,news,stocks").partition("; run ")[2]
+    command = not_installed("yfinance", "news,stocks").partition("; run ")[2]
     run_jobs_after("sys.modules['yfinance'] = None", tmp_path, monkeypatch)
     page.get_by_label("Ticker", exact=True).fill("NVDA@yahoo")
     press(page, "Download")

@@ -138,7 +138,7 @@ def new(
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:
         refuse_options(ctx, "--ticker", "instrument", "archive", "like")
-        with _naming_the_tickers_extras():
+        with _naming_all_extras("models,news,stocks" if model else "news,stocks"):
             from quorum.cli.book.ticker import Request, download_only_prices, write_ticker_book
 
             request = Request(ticker, called, model or [], news or [], start, end)
@@ -172,14 +172,14 @@ def new(
 
 
 @contextmanager
-def _naming_the_tickers_extras() -> Iterator[None]:
-    """If a module is missing, name all three extras, so that the user does not have to find them one by one."""
+def _naming_all_extras(extras: str) -> Iterator[None]:
+    """If a module is missing, name all these extras, so that the user does not have to find them one by one."""
     try:
         yield
     except ModuleNotFoundError as error:
         from quorum.connectors.extras import not_installed
 
-        raise QuorumError(not_installed(str(error.name).partition(".")[0], "models,news,stocks")) from None
+        raise QuorumError(not_installed(str(error.name).partition(".")[0], extras)) from None
 
 
 def _own_folders(file: Path) -> Iterator[Path]:

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from quorum.connectors.files.consent import vouch_for
 from quorum.research.books import plain
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import build_book
-from quorum.strategies.library import library
+from quorum.strategies.library import FOLLOWERS, follower
 
-FOLLOWERS = {"signal": "follow_signal", "weights": "follow_weights"}
-"""The library's rule for each of these arguments."""
 _SECTIONS = {*Book.__struct_fields__}
 
 
@@ -76,11 +71,6 @@ def build_alternative(settings: dict[str, Any], path: Path) -> Book:
     built-in strategy that follows that one.
     """
     for kind in FOLLOWERS.keys() & settings.keys():
-        code = _reading(library()[FOLLOWERS[kind]], suffix_of(settings[kind]))
+        code = follower(FOLLOWERS[kind], suffix_of(settings[kind]))
         settings = with_values({name: x for name, x in settings.items() if name != kind}, {"strategy.rule": code})
     return build_book(settings, path)
-
-
-def _reading(code: Code, suffix: str) -> Code:
-    source = re.sub(r'series\("(\w+)"', lambda found: f"series({found[1] + suffix!r}", code.source)
-    return vouch_for(Code.of(code.file, source))

@@ -19,7 +19,7 @@ from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
 from quorum.reports.measures.routine import by_importance, digest
-from quorum.research.alternatives import FOLLOWERS, build_alternative, read_vary, suffix_of
+from quorum.research.alternatives import build_alternative, read_vary, suffix_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.comparison import Sweep
 from quorum.research.experiments.sweep import settings_of
@@ -32,6 +32,7 @@ from quorum.storage.book.files import build_book, parse_settings
 from quorum.storage.time_span import parse_span
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.host.functions import as_strategy
+from quorum.strategies.library import FOLLOWERS
 
 
 class CaveatWarning(UserWarning):

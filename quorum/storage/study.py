@@ -45,6 +45,8 @@ class Study(msgspec.Struct, frozen=True):
     verdict: str
     caveats: list[str]
     rows: list[StudyRow]
+    is_replayable: bool = False
+    """Whether a row can be replayed as a full run. That takes a sweep whose strategy was no function in a notebook."""
 
     @classmethod
     def read(cls, folder: Path) -> Study:

@@ -15,7 +15,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.loading import Load, is_function, load_file
-from quorum.strategies.library import library
+from quorum.strategies.library import built_in_name
 
 BAR_BYTES = 80
 """Most that a saved bar takes."""
@@ -37,7 +37,7 @@ class UntrustedError(BookError):
 
 def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
     """Raise UntrustedError unless code is a built-in strategy, is trusted on this machine, or is among `named`."""
-    if code not in (*named, *library().values()) and not is_trusted(code):
+    if not (code in named or built_in_name(code) or is_trusted(code)):
         raise UntrustedError(code)
 
 

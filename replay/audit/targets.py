@@ -20,7 +20,7 @@ from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.follower import Follower
 from quorum.strategies.host.loading import load_file
-from quorum.strategies.library import library
+from quorum.strategies.library import built_in_name, library
 
 
 class AllowedCode:
@@ -44,6 +44,7 @@ class AllowedCode:
         books need is not among them.
         """
         files = [code for book in books for code in (book.strategy.code, book.risk.code) if code]
+        self._copies |= {_digests(code): code for code in files if built_in_name(code)}  # from a sweep of signals
         missing = [code for code in files if _digests(code) not in self._copies]
         if missing and self._named:
             raise BookError(

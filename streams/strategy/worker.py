@@ -21,7 +21,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.strategies.host.follower import Follower
-from quorum.strategies.library import library
+from quorum.strategies.library import built_in_name
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.strategy.process import FollowerProcess, ProcessLostError
 
@@ -264,7 +264,7 @@ class Strategies:
 
     def _isolate(self, book: Book) -> str:
         """Hand a book with a user's code over to a process, and return the objection to running it here."""
-        if all(code in library().values() for code in book.hosted_code):
+        if all(map(built_in_name, book.hosted_code)):
             return ""
         if book.name not in self._isolated:
             self._followers.drop(book.name)

@@ -11,6 +11,9 @@ import pytest
 
 import quorum as api
 from quorum.indicators import across, series
+from quorum.schemas.book.code import Code
+from quorum.storage.study import Study
+from quorum.strategies.library import FOLLOWERS, built_in_name, follower
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, write_book
 
@@ -105,7 +108,8 @@ def test_a_sweep_varies_the_parameters_of_a_plain_function(tmp_path: Path, monke
         return dict.fromkeys(day.symbols, share)
 
     monkeypatch.chdir(tmp_path)
-    rows = api.sweep({"share": [-0.5, 2]}, bars=week(), rule=mix, **FREE).results.to_pylist()
+    rows = api.sweep({"share": [-0.5, 2]}, bars=week(), rule=mix, out="swept", **FREE).results.to_pylist()
+    assert not Study.read(Path("swept")).is_replayable
     assert {row["strategy.with.share"]: row["end_equity"] for row in rows} == {-0.5: 99_625, 2: 101_500}
 
 
@@ -116,6 +120,27 @@ def test_workers_sweep_columns_of_the_bars(tmp_path: Path, monkeypatch: pytest.M
     swept = api.sweep(bars=bars, vary={"signal": ["down", "up"]}, **FREE)
     assert swept.results.column("end_equity").to_pylist() == [100_750, 99_250]
     assert api.replay(bars=bars, **swept.best, **FREE).summary.end_equity == 100_750
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["up", 'it\'s "up"\\'])
+def test_a_row_of_swept_signals_is_replayed_and_audited_without_trust(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    api.sweep(bars=week(), vary={"signal": {"down": [-1] * 8, name: [1] * 8}}, out="swept", workers=1, **FREE)
+    assert Study.read(Path("swept")).is_replayable
+    assert (done := quorum("replay", "swept", "--row", "1", "--out", "row")).code == 0, done
+    assert api.Run("row").summary.end_equity == 100_750
+    assert "by running that code again" in " ".join(quorum("audit", "row").out.split())
+
+
+@pytest.mark.parametrize("name", FOLLOWERS.values())
+def test_a_changed_follower_is_not_the_librarys(name: str) -> None:
+    code = follower(name, "[a]")
+    changes = ("[a]'", "[a]' + str(open('x'))"), ("[a]'", "[a]\\N{'"), ("default=0.0", "default=1.0")
+    changed = [Code.of(code.file, code.source.replace(*each)) for each in changes]
+    assert [built_in_name(each) for each in (code, *changed)] == [name, "", "", ""]
 
 
 @pytest.mark.slow

@@ -220,7 +220,7 @@ async def open_row(jobs: Working, sources: Served, study: str, rank: int) -> Jso
 
 @router.put("/results/{result}/label", **returns(Label))
 async def label_result(jobs: Working, sources: Served, result: str, body: LabelRequest) -> Json:
-    """Give a run or a study in the workspace a name and a note. Its id, its folder and its log stay as they are."""
+    """Name and annotate a run or a study in the workspace. Its id, its folder and its log stay as they are."""
     _, folder = sources.find_result(result)
     jobs.workspace.check_own(folder)
     label = Label(body.title.strip(), body.note.strip())

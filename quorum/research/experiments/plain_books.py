@@ -6,14 +6,12 @@ and leaves every setting outside `KNOWN` at its default. A user's file is never 
 
 from __future__ import annotations
 
-import re
-
 import msgspec
 
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.strategies.library import library
+from quorum.strategies.library import built_in_name
 
 KNOWN = {
     "book": "name instruments archive currency cash periods_per_year mark_every_min features text analysts consensus"
@@ -45,8 +43,7 @@ def is_plain(book: Book) -> bool:
 
 def _follows_signal(book: Book) -> bool:
     """Return whether the rule is the library's `follow_signal`, whatever series it names."""
-    source = book.strategy.code.source if book.strategy.code else ""
-    return re.sub(r"""series\(('[^']*'|"[^"]*")""", 'series("signal"', source) == library()["follow_signal"].source
+    return book.strategy.code is not None and built_in_name(book.strategy.code) == "follow_signal"
 
 
 def _has_only(section: msgspec.Struct, names: str) -> bool:

@@ -28,6 +28,7 @@ from quorum.storage.book.files import build_book
 from quorum.storage.study import STUDY_FILES, Study, StudyRow
 from quorum.storage.swept_books import SweptBooks
 from quorum.storage.trial_log import record_trials
+from quorum.strategies.host.loading import is_function
 
 TABLE, PAGE = "sweep.csv", "sweep.html"
 
@@ -70,7 +71,8 @@ def run_sweep(
         write_sweep_page(book, outcomes, verdict, new.path / PAGE)
         rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
         caveats = [*verdict.caveats, *sweep_caveats(outcomes)]
-        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows))).write(new.path)
+        is_replayable = not any(map(is_function, book.code))
+        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows)), is_replayable).write(new.path)
         book_of = dict(zip(map(id, outcomes), books, strict=False))  # Ctrl-C leaves fewer outcomes
         results = [(book_of[id(each)], each.fills, each.end_equity, each.failure) for each in rows]
         SweptBooks.of(sources.replayed(), results).write(new.path)

@@ -18,7 +18,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.strategies.host.errors import USER_MODULE, as_book_error
 from quorum.strategies.host.functions import as_strategy, text_of
-from quorum.strategies.library import library
+from quorum.strategies.library import built_in_name, library
 
 Load = Callable[[Code], Mapping[str, object]]
 _FUNCTIONS: dict[Code, Definition] = {}
@@ -35,7 +35,7 @@ def load_file(code: Code) -> Mapping[str, object]:
     _LOADED.add(code)
     if code in _FUNCTIONS:
         return {"strategy": _FUNCTIONS[code]}
-    if code not in library().values():
+    if not built_in_name(code):
         guard_keys(code)
     name = USER_MODULE + code.sha256[:16]
     module = sys.modules[name] = ModuleType(name)  # dataclasses and pickle look a class's module up there

@@ -1,13 +1,41 @@
 """Rules that a book can name, and that `quorum new FILE.py --rule` copies."""
 
+import re
+from ast import literal_eval
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 from quorum.connectors.files.code import read_source
 from quorum.schemas.book.code import Code
 
+FOLLOWERS = {"signal": "follow_signal", "weights": "follow_weights"}
+"""The rules that follow what another program has computed, by the argument of `quorum.replay` that passes it."""
+_QUOTED_SERIES = re.compile(r"""series\(('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")
+
 
 @cache
 def library() -> dict[str, Code]:
     """Return the rules that come with Quorum, by name."""
     return {path.stem: read_source(path) for path in sorted(Path(__file__).parent.glob("[a-z]*.py"))}
+
+
+def follower(name: str, suffix: str) -> Code:
+    """Return a copy of one of `FOLLOWERS` that reads other series. With the suffix `[a]`, `signal` becomes `signal[a]`."""
+    code = library()[name]
+    return Code.of(code.file, re.sub(r'series\("(\w+)"', lambda found: f"series({found[1] + suffix!r}", code.source))
+
+
+def built_in_name(code: Code) -> str:
+    """Return the name of the library's rule that a file is, or "" if it is none. A copy by `follower` counts too.
+
+    The file may be a stranger's. So such a copy is made again from the library, and must be equal to it.
+    """
+    name = code.file.removesuffix(".py")
+    if library().get(name) == code:
+        return name
+    if name in FOLLOWERS.values() and (quoted := _QUOTED_SERIES.search(code.source)):
+        with suppress(SyntaxError, ValueError):
+            if code == follower(name, re.sub(r"^\w+", "", literal_eval(quoted[1]))):
+                return name
+    return ""

@@ -52,7 +52,7 @@ export async function studyPage(route) {
   const [isSweep, listed] = [study.kind === "sweep", server.studies[route.study]];
   const { isBusy, job, error } = opening.study === route.study ? opening : {};
   const jobs = isBusy && job ? (await latestJobs()).filter(({ id }) => id === job.id) : [];
-  const open = isSweep && canKeep() && ((row) => openRow(route.study, row.id));
+  const open = study.is_replayable && canKeep() && ((row) => openRow(route.study, row.id));
   const opener = (row) => hasResult(row) &&
     button("Open", () => open(row), { class: "quiet", disabled: isBusy, "aria-label": `Open row ${row.id}` });
   const own = Object.keys(rows[0]?.cells ?? {}).map((title) =>
@@ -66,7 +66,9 @@ export async function studyPage(route) {
   const labelled = (sentence) => sentence.replace(/^\S+/, (first) => labels.get(first) ?? first);
   const how = open
     ? "Open a row to see its trades and its chart. It is replayed once, which does not count as another attempt."
-    : prose("To see a row's trades, replay it: `quorum replay FOLDER --row 1`.");
+    : prose(study.is_replayable
+      ? "To see a row's trades, replay it: `quorum replay FOLDER --row 1`."
+      : "The strategy was a function in a notebook. To see a row's trades, call `quorum.replay` there with its settings.");
   return [
     heading(name(bookName(route.study)), `${format.words(study.kind)} of ${format.plural(rows.length, isSweep ? "run" : "candidate")}`,
       listed && editButton({ ...listed, id: route.study })),

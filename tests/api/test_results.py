@@ -97,6 +97,8 @@ def test_a_row_is_not_opened_on_other_data_or_with_a_strangers_code(toy: Desk, t
     assert "not trusted" in toy.client.post(url).text
     file.write_text(written.replace('"inputs":{"archive":"archives/toy"', f'"inputs":{{"archive":"{tmp_path}"'))
     assert "outside the workspace" in toy.client.post(url).text
+    file.write_text(written.replace('"inputs":{"archive":"archives/toy"', f'"inputs":{{"archive":"{"x" * 5_000}"'))
+    assert "has moved" in toy.client.post(url).text
     file.write_text(written)
     shutil.rmtree("archives/toy")
     Path("TOY.csv").write_bytes(daily_csv(2))

@@ -80,6 +80,9 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
         if only and instrument.id != only:
             continue
+        if not instrument.traded:  # such as a benchmark, for which halts and votes do not matter
+            found[instrument.id] = [Obstacle("rule", "The book only reads its prices.", setting="instruments.traded")]
+            continue
         obstacles = [*_halts(book, state, instrument, held), *_data(timeline, state, held)]
         if _has_weights(timeline, seq):
             obstacles += [*_busy(timeline, state, held), *_weights(timeline, book, state, held)]
@@ -124,9 +127,8 @@ def _halts(book: Book, state: BookState, instrument: Instrument, held: Instrumen
 
 
 def _of_instrument(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
-    if instrument.kept_flat:
-        why, name = ("leaving the book", "closing") if instrument.closing else ("not traded", "traded")
-        yield Obstacle("halt", f"The instrument is {why}.", setting=f"instruments.{name}")
+    if instrument.closing:
+        yield Obstacle("halt", "The instrument is leaving the book.", setting="instruments.closing")
     if not instrument.is_member(state.at):
         yield Obstacle("halt", "The instrument is not in the universe.", setting="instruments.member")
     if instrument.expiry and not book.is_current(instrument, state.at):

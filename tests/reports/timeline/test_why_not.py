@@ -81,6 +81,12 @@ def test_a_restriction_and_a_closed_venue_are_named() -> None:
     assert "closed until 2024-01-01 09:30" in closed.sentence
 
 
+def test_a_benchmark_is_not_called_halted() -> None:
+    book = replace(BOOK, instruments=(*BOOK.instruments, replace(BOOK.instruments[0], id="SPY@x", traded=False)))
+    found = why_not(timeline_of(PAUSE, book=book), 2).instruments["SPY@x"]
+    assert [(each.stage, each.setting) for each in found] == [("rule", "instruments.traded")]
+
+
 def test_a_tweet_cannot_stand_in_for_a_decision_by_taking_its_id() -> None:
     timeline = timeline_of(replace(event(TweetPosted, author="eve", text="hi"), id=vote("BUY").id), vote("BUY"))
     assert isinstance(timeline.get(vote("BUY").id), ConsensusReached)

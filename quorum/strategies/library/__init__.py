@@ -21,7 +21,7 @@ def library() -> dict[str, Code]:
 
 
 def follower(name: str, suffix: str) -> Code:
-    """Return a copy of one of `FOLLOWERS` that reads other series. With the suffix `[a]`, `signal` becomes `signal[a]`."""
+    """Return a copy of one of `FOLLOWERS` that reads other series: with the suffix `[a]`, it reads `signal[a]`."""
     code = library()[name]
     return Code.of(code.file, re.sub(r'series\("(\w+)"', lambda found: f"series({found[1] + suffix!r}", code.source))
 

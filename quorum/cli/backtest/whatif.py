@@ -58,6 +58,7 @@ def open_original(source: str, book: str, archive: str | None) -> Iterator[Origi
         *_, newest = (run := RunDir(folder)).events(BOOKS, BookChanged)
         settings, place = book_of(newest.settings), place_of(archive or source)
         require_checked(settings, folder)
+        settings = changed_book(settings, Change())  # the lake may be a stranger's
         check_code(settings)
         with TemporaryDirectory(prefix="quorum-backtest-") as scratch:
             inputs = Settings(

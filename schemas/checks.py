@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.control import Command
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
 from quorum.schemas.values import Known, record_test
 
@@ -45,7 +46,10 @@ def check_bounds(event: Event) -> None:
 def _check(event: Event, known: Known) -> None:
     if fault := record_test(type(event), known)(event):
         raise _refusal(event, *fault)
-    if (ahead_ns := event.occurred_at - event.observed_at) > MAX_CLOCK_SKEW_NS:
+    # In the journal, a command is observed at the book's time, but keeps the time that its operator has signed.
+    if (ahead_ns := event.occurred_at - event.observed_at) > MAX_CLOCK_SKEW_NS and not (
+        event.seq and isinstance(event, Command)
+    ):
         reason = f"observed {ahead_ns / 1e6:.0f} ms before it occurred: correct the clock skew"
         raise _refusal(event, "observed_at", reason)
     if wrong := event.contradiction():

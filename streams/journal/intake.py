@@ -24,7 +24,7 @@ from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import UNREADABLE, decode, encode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
-from quorum.schemas.events.control import BookChangeRequested, BookMoved, Command
+from quorum.schemas.events.control import BookChangeRequested, BookMoved, BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer, OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
@@ -66,6 +66,8 @@ _LOWEST_PRICE: dict[type[Event], str] = {
     QuoteTicked: "bid",
     OrderFilled: "price",
 }
+_HALTS = KillSwitchPulled, BookPaused
+"""Accepted even from a sender whose clock is fast, because a book that cannot be stopped is worse."""
 _NO_BOOKS: Sequence[str] = ()
 _PUBLIC_TYPES = {kind.__name__: topic for kind, topic in TOPIC_OF.items() if topic in PUBLIC}
 
@@ -242,7 +244,7 @@ class Intake:
         if (field := _LOWEST_PRICE.get(kind)) and getattr(event, field) < 0 and event.key in self._positive:
             raise _refused(event, field, "is not a price: only a future on paper may be below zero")
         signed = event if topic not in MARKET and isinstance(event, Command) and event.signature else None
-        if event.observed_at > now and is_in_the_future(topic, event.observed_at, now):
+        if event.observed_at > now and is_in_the_future(topic, event.observed_at, now) and kind not in _HALTS:
             if signed:  # or anyone could send it again once its time has come
                 self._note(identity_of(topic, "", event.id), 0)
             raise _refused(event, "observed_at", "lies in the future")

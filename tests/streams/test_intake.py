@@ -14,7 +14,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book, VenueSettings, settings_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
-from quorum.schemas.events.control import BookChangeRequested, BookPaused
+from quorum.schemas.events.control import BookChangeRequested, BookPaused, BookResumed, Command, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
@@ -271,6 +271,17 @@ def test_clamps_future_timestamps_while_the_clock_is_in_doubt() -> None:
     assert accepted == (msgspec.structs.replace(trade(), occurred_at=NOW + NS_PER_S), ["alpha"])
 
 
+@pytest.mark.parametrize("kind", [KillSwitchPulled, BookPaused, BookResumed])
+def test_a_sender_whose_clock_is_fast_can_still_halt_a_book(kind: type[Command]) -> None:
+    at = NOW + 5 * NS_PER_S
+    given = kind(id="1", key="alpha", occurred_at=at, observed_at=at, operator="ann")
+    accepted = Intake([ALPHA]).accept(record(given, "control"), NOW)
+    if kind is BookResumed:
+        assert isinstance(accepted, RecordRefused)
+    else:
+        assert accepted == (replace(given, observed_at=NOW), ["alpha"])
+
+
 def test_a_slow_clock_dates_no_event_before_one_that_preceded_it() -> None:
     intake, times = Intake([ALPHA]), []
     for tenths in range(20):
@@ -296,12 +307,12 @@ def test_refuses_settings_that_trade_at_a_close_that_has_passed() -> None:
 def test_a_signed_command_that_came_too_early_cannot_be_sent_again_later() -> None:
     intake, later = Intake([book("a", "BTC/USD@x")]), NOW + 60 * NS_PER_S
     early = replace(
-        sparse(BookPaused), key="a", book="", occurred_at=later, observed_at=later, signature="A" * 86 + "=="
+        sparse(BookResumed), key="a", book="", occurred_at=later, observed_at=later, signature="A" * 86 + "=="
     )
     refused = [intake.accept(record(early, "control", later), now) for now in (NOW, later)]
     assert [isinstance(each, RecordRefused) and each.reason.split()[0] for each in refused] == [
-        "BookPaused.observed_at",
-        "BookPaused.id",
+        "BookResumed.observed_at",
+        "BookResumed.id",
     ]
 
 

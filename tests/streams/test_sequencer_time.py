@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
-from quorum.schemas.codec import decode_own, encode
-from quorum.schemas.events.control import BacklogFound, ClockTicked, TradeRequested
+from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.events.control import BacklogFound, ClockTicked, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.texts import TweetPosted
@@ -233,6 +233,16 @@ def test_a_slow_command_is_no_backlog(world: World) -> None:
     world.late = [Record("control", 0, 0, world.now // NS_PER_MS, encode(asked))]
     assert world.run(30).backlogs == 0
     assert "slow" in [entry.id for _, entry in world.entries]
+
+
+def test_a_kill_from_a_fast_clock_is_journaled_at_once_and_can_be_audited(world: World) -> None:
+    at = world.now + HOUR_S * NS_PER_S
+    kill = KillSwitchPulled(id="fast", key=BOOK.name, operator="ann", occurred_at=at, observed_at=at)
+    world.late = [Record("control", 0, 0, at // NS_PER_MS, encode(kill))]
+    world.run(10)
+    (entry,) = (entry for _, entry in world.entries if entry.id == "fast")
+    assert max(each.observed_at for _, each in world.entries) < world.now + NS_PER_S
+    assert decode(encode(entry)) == entry
 
 
 def test_prices_that_piled_up_while_the_clock_went_on_are_a_backlog(world: World) -> None:

@@ -63,12 +63,26 @@ def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> st
         return not_traded(desk, event.instrument)
     if is_old(event):
         return TOO_OLD
+    if event.seen_position and (changed := changed_since(holding.name, event.seen_position, holding.position.quantity)):
+        return changed
     if not holding.market.price:
         return f"the book has no price of {event.instrument} yet; check its feed"
     if event.target != "flat":
         return _entry_objection(desk, holding, event)
     has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
     return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
+
+
+def changed_since(instrument: str, seen: Decimal, held: Decimal) -> str:
+    """Return how a position differs from the one that an operator saw, or "" if it is the same one or a rest of it."""
+    if held * seen > 0 and abs(held) <= abs(seen):
+        return ""
+    return f"the position in {instrument} is now {in_words(held)}, not {in_words(seen)}"
+
+
+def in_words(position: Decimal) -> str:
+    """Return a signed quantity as `long 2`, `short 0.5` or `flat`."""
+    return f"{'long' if position > 0 else 'short'} {abs(position):f}" if position else "flat"
 
 
 def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str:

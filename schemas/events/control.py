@@ -10,6 +10,7 @@ from quorum.schemas.fields import (
     BARS,
     FEW,
     Blob,
+    DecimalChange,
     DecimalPriceOrZero,
     DecimalSize,
     Label,
@@ -89,6 +90,9 @@ class TradeRequested(Command, frozen=True, kw_only=True):
     """The operator's explanation, for the log."""
     needs_confirmation: bool = False
     """If true, the trade waits for a person's `TradeConfirmed`, however small it is."""
+    seen_position: DecimalChange | None = None
+    """The position that the operator saw, negative if short. The request is refused if that position has since been
+    closed, reversed or enlarged. With null, the request applies to whatever the book holds."""
 
 
 class UnlockRequested(Command, frozen=True, kw_only=True):

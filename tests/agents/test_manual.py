@@ -74,6 +74,8 @@ def refusal(scene: Scene, command: Event) -> str:
         (request(4, "short", instrument=ETH), "does not trade ETH"),
         (replace(request(4, "flat"), occurred_at=at(2)), "over 60 s"),
         (request(4, "flat", max_quantity=Decimal(1)), "whole position"),
+        (request(4, "flat", seen_position=Decimal(-(10**6))), "not short"),
+        (request(4, "flat", seen_position=Decimal("0.001")), "not long 0.001"),
         (request(4, "long"), "cannot add"),
         (request(4, "short", stop_price=None), "needs a stop"),
         (request(4, "short", limit_price=1e12), "give a nearer one"),
@@ -85,6 +87,13 @@ def refusal(scene: Scene, command: Event) -> str:
 )
 def test_a_command_that_makes_no_sense_is_refused(command: Event, why: str) -> None:
     assert why in refusal(long_by_strategy(), command)
+
+
+@pytest.mark.parametrize("times", [1, 2])
+def test_the_position_that_the_operator_saw_is_closed_even_if_it_has_shrunk(times: int) -> None:
+    scene = long_by_strategy()
+    fill_all(scene, scene.send(request(4, "flat", seen_position=scene.held() * times)))
+    assert scene.held() == 0
 
 
 def test_a_book_that_is_not_ready_refuses() -> None:

@@ -75,9 +75,10 @@ async def send_command(
     if (given.command == "close") != bool(given.quantity):
         raise QuorumError(f"{given.command} {'takes no' if given.quantity else 'needs the position as'} `quantity`")
     values = {"reason": given.reason, target: given.target, "changes": given.changes}
-    fields = {name: value for name, value in values.items() if value}
+    fields: dict[str, object] = {name: value for name, value in values.items() if value}
     if given.quantity:
-        send = partial(commander.send, caller, book, kind, fields | {"target": "flat"}, given.wait_s, idempotency_key)
+        fields |= {"target": "flat", "seen_position": given.quantity}
+        send = partial(commander.send, caller, book, kind, fields, given.wait_s, idempotency_key)
         receipt = await close_position(sources, book, given.target, given.quantity, given.wait_s, send)
     else:
         receipt = await commander.send(caller, book, kind, fields, given.wait_s, idempotency_key)

@@ -8,6 +8,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents.commands.manual_trades import changed_since, in_words
 from quorum.api.idempotent_commands import Receipt
 from quorum.api.served_books import Sources
 from quorum.reports.timeline.timeline import Timeline
@@ -20,13 +21,12 @@ async def close_position(
     """Send a request to go flat with `send`, which is `Commander.send` with its arguments, and follow it for `wait_s`.
 
     `meant` is the position that the operator saw; negative if short. The receipt is `done` only once the position is
-    closed. Raises HTTPException, and sends nothing, if the position has since been closed, reversed or enlarged.
+    closed. Raises HTTPException, and sends nothing, if the position has since been closed, reversed or enlarged. The
+    desk checks that again, because the position may change while the request is on its way.
     """
     until, timeline = time.monotonic() + wait_s, await sources.open(book)
-    held, objection = _held(timeline, instrument), ""
-    if held * meant <= 0 or abs(held) > abs(meant):
-        objection = f"the position in {instrument} is now {_in_words(held)}, not {_in_words(meant)}; nothing was sent"
-    receipt = await send(objection=objection)
+    changed = changed_since(instrument, meant, _held(timeline, instrument))
+    receipt = await send(objection=changed and f"{changed}; nothing was sent")
     if receipt.status != "done":  # so far, that only means that risk has approved the order
         return receipt
 
@@ -39,9 +39,9 @@ async def close_position(
 
     await sources.until(is_closed, until - time.monotonic())
     if is_closed():
-        again = f". The book has entered again, and is {_in_words(now)}" if (now := _held(timeline, instrument)) else ""
+        again = f". The book has entered again, and is {in_words(now)}" if (now := _held(timeline, instrument)) else ""
         return replace(receipt, detail=f"The position in {instrument} is closed{again}")
-    left = _in_words(_held(timeline, instrument))
+    left = in_words(_held(timeline, instrument))
     detail = f"the position in {instrument} is still {left}; watch the book's orders, or if urgent, act at the venue"
     return replace(receipt, status="closing", detail=detail)
 
@@ -49,7 +49,3 @@ async def close_position(
 def _held(timeline: Timeline, instrument: str) -> Decimal:
     held = timeline.state_at(timeline.last_seq).instruments
     return next((each.quantity for each in held if each.instrument == instrument), Decimal(0))
-
-
-def _in_words(quantity: Decimal) -> str:
-    return f"{'long' if quantity > 0 else 'short'} {abs(quantity):f}" if quantity else "flat"

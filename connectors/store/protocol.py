@@ -79,7 +79,7 @@ def checked(where: str, key: str) -> str:
 
     Raises StoreError, which names the store `where`, unless it is valid in every store.
     """
-    if not _NO_NAMES.isdisjoint(key.split("/")):
+    if "\0" in key or not _NO_NAMES.isdisjoint(key.split("/")):
         raise StoreError(f"{where}: {key!r} is not a valid object key")
     return key
 
@@ -152,13 +152,13 @@ class FolderStore:
     def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
         found = self._below(prefix[: prefix.rfind("/") + 1])
         wanted = (listed for listed in found if listed.key.startswith(prefix) and listed.key > after)
-        yield from sorted(wanted, key=lambda each: each.key.encode())
+        yield from sorted(wanted, key=lambda each: os.fsencode(each.key))
 
     def folders(self, prefix: str) -> Names:
         return self.level(prefix)[0]
 
     def level(self, prefix: str) -> Level:
-        below = sorted(self._entries(prefix), key=lambda entry: entry.name.encode())
+        below = sorted(self._entries(prefix), key=lambda entry: os.fsencode(entry.name))
         folders = [entry for entry in below if entry.is_dir()]
         names = [(self._inside(Path(entry)) if entry.is_symlink() else entry).name for entry in folders]
         return names, [listed for entry in below if (listed := self._listed(prefix, entry))]

@@ -104,5 +104,5 @@ def read_link(store: Store, key: str, data: bytes, kind: type[S]) -> S:
     """Decode a manifest or another record of the lake's hash chain from JSON. Raises StoreError if it is invalid."""
     try:
         return msgspec.json.decode(data, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise StoreError(f"{store.where}/{key}: is not a valid {kind.__name__.lower()}: {error}") from None

@@ -137,17 +137,19 @@ def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, 
         columns = journal.LINE_COLUMNS if kind_of_file(name) == journal.TOPIC else None
         by_kind.setdefault(kind_of_file(name), []).append(read_file(store, name, data, columns))
     try:
+        if any(table["offset"].null_count for parts in by_kind.values() for table in parts):
+            raise ValueError("an offset is missing")  # noqa: TRY301 - reported like the other faults of a file
         tables = {
-            kind: _between(joined(parts), manifests[0].first, manifests[-1].next) for kind, parts in by_kind.items()
+            kind: between(joined(parts), manifests[0].first, manifests[-1].next) for kind, parts in by_kind.items()
         }
         if manifests[0].topic == journal.TOPIC:
             return journal.records(tables)
         return pa.concat_tables([_records_in(kind, table) for kind, table in tables.items()]).sort_by("offset")
-    except (pa.ArrowException, KeyError) as error:
+    except (pa.ArrowException, KeyError, TypeError, ValueError, RefusedError) as error:
         raise foreign(store, " or ".join(names), error) from None
 
 
-def _between(table: pa.Table, first: int, next_: int) -> pa.Table:
+def between(table: pa.Table, first: int, next_: int) -> pa.Table:
     """Return the rows with offsets in [first, next_). A merged file also has those of other segments."""
     is_within = pc.and_(pc.greater_equal(table["offset"], first), pc.less(table["offset"], next_))
     return (table if pc.all(is_within).as_py() else table.filter(is_within)).combine_chunks()

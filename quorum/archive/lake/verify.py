@@ -7,7 +7,7 @@ A chain cannot show that its newest end was cut off together with the head. To d
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -16,12 +16,15 @@ from hashlib import sha256
 from pathlib import Path
 
 import msgspec
+import pyarrow as pa
 
-from quorum.archive.lake.chain_elements import File
+from quorum.archive.lake.chain_elements import File, Manifest
 from quorum.archive.lake.chains import Fault, Link, Partition, partitions_of, read_settled
 from quorum.archive.lake.journal import TOPIC as JOURNAL
 from quorum.archive.lake.kafka_record import table_sha256s
-from quorum.archive.lake.records import read_table
+from quorum.archive.lake.layout import read_file
+from quorum.archive.lake.records import between, files_of, read_table
+from quorum.archive.layout import encoded, joined
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import FileAccess, StoreError
 
@@ -51,7 +54,7 @@ def verify(
     heads: Mapping[str, str] | None = None,
     progress: Callable[[int, int], None] = lambda _done, _total: None,
 ) -> Report:
-    """Verify the chains, and the size and SHA-256 of every file; with `deep`, also the records in them.
+    """Verify the chains, and the size and SHA-256 of every file; with `deep`, also the rows in them.
 
     `heads` are digests from an earlier verification, which must still be in their chains. `progress` is called with the
     bytes done and the total. Raises StoreError if there is no lake, or if it cannot be read.
@@ -65,7 +68,8 @@ def verify(
         _check_listing(store, chains, stored, faults)
         _check_files(store, chains, pool, progress, faults)
         if deep:
-            links = [(chain, link) for chain in chains for link in chain.links]
+            rows = _rows_of_merged(chains)
+            links = [(chain, link, rows) for chain in chains for link in chain.links]
             for done, found in enumerate(pool.map(lambda each: _content_fault(store, *each), links), 1):
                 faults += [found] if found else []
                 progress(done, len(links))
@@ -94,7 +98,7 @@ def verify_partitions(
         name
         for topic, partition in wanted.items()
         for name in _listed(store, [topic])
-        if (found := _SEGMENT.search(name)) and partition in (None, int(found[1]))
+        if name.endswith(".parquet") and (not (found := _SEGMENT.search(name)) or partition in (None, int(found[1])))
     ]
     chains = [
         read_settled(store, topic, int(name), faults)
@@ -184,15 +188,57 @@ def file_fault(file: File, data: bytes | None) -> str:
     return ""
 
 
-def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:
+def _content_fault(store: Store, chain: Partition, link: Link, rows: Mapping[str, int]) -> Fault | None:
     manifest = link.manifest
     try:
         records = read_table(store, [manifest], chain.moved)
+        if len(records) != manifest.rows or table_sha256s(records, [len(records)]) != [manifest.content_sha256]:
+            return Fault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
+        for name in _misleading_merges(store, manifest, records, chain.moved, rows):
+            return Fault(link.segment, f"{name} has other rows than the files that were merged into it")
     except StoreError as error:
         return Fault(link.segment, f"its records cannot be read: {error}")
-    if len(records) != manifest.rows or table_sha256s(records, [len(records)]) != [manifest.content_sha256]:
-        return Fault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
     return None
+
+
+def _rows_of_merged(chains: Sequence[Partition]) -> Counter[str]:
+    """Return how many rows each merged file must have, according to the manifests."""
+    rows: Counter[str] = Counter()
+    for chain in chains:
+        for file in (file for link in chain.links for file in link.manifest.files if file.name in chain.moved):
+            rows[chain.moved[file.name]] += file.rows
+    return rows
+
+
+def _misleading_merges(
+    store: Store, manifest: Manifest, records: pa.Table, moved: Mapping[str, str], rows: Mapping[str, int]
+) -> Iterator[str]:
+    """Yield the merged files that show a segment differently than the archiver did.
+
+    No manifest has the digest of a merged file. It could keep the true records, but have other values in the columns
+    that replays and SQL read. So the segment's files are made again from its records, and compared row by row.
+    """
+    merged = {file.name: moved[file.name] for file in manifest.files if file.name in moved}
+    if not merged:
+        return
+    made = {each.name: each.data for each in files_of(manifest.topic, manifest.partition, manifest.first, records)}
+    for original, name in merged.items():
+        found = read_file(store, name, store.get(name))
+        is_in_place = name.rsplit("-", 1)[0] == original.rsplit("-", 1)[0]  # the same hour, kind and partition
+        if not (is_in_place and len(found) == rows[name] and original in made) or not _has_same_rows(
+            between(found, manifest.first, manifest.next), read_file(store, original, made[original])
+        ):
+            yield name
+
+
+def _has_same_rows(a: pa.Table, b: pa.Table) -> bool:
+    """Compare two tables of one kind, in any order. They are compared as files, in which NaN equals NaN."""
+    order = [(name, "ascending") for name in ("offset", "entry") if name in b.column_names]
+    try:
+        both = joined([a.sort_by(order), b.sort_by(order)]).unify_dictionaries().combine_chunks()
+    except pa.ArrowException:  # they have other columns
+        return False
+    return encoded(both.slice(0, len(a))) == encoded(both.slice(len(a)))
 
 
 def read_heads(file: Path, topics: Sequence[str]) -> dict[str, str]:

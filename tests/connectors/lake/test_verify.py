@@ -8,13 +8,19 @@ import shutil
 import threading
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
+import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 from hypothesis import settings
 
-from quorum.archive.lake.chain_elements import Head
+from quorum.archive.lake import compact as compaction
+from quorum.archive.lake.chain_elements import File, Head, file_of
 from quorum.archive.lake.chains import partitions_of, read_partition
+from quorum.archive.lake.columns import of_trades
 from quorum.archive.lake.compact import compact
+from quorum.archive.lake.layout import kind_of_file, read_file
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
@@ -132,6 +138,56 @@ def test_verify_names_the_segment_of_every_random_tampering(lake: Path, tmp_path
             else:
                 store.delete(each)
     assert not verify(store).faults
+
+
+def _with(table: pa.Table, **columns: pa.Array) -> pa.Table:
+    for name, values in columns.items():
+        table = table.set_column(table.schema.get_field_index(name), table.schema.field(name), values)
+    return table
+
+
+def _other_prices(table: pa.Table) -> pa.Table:
+    """Keep the true records in the column for those that cannot be derived."""
+    return _with(table, value=of_trades(table).value, price=pc.multiply(table["price"], 10.0))
+
+
+def _another_row(table: pa.Table) -> pa.Table:
+    return pa.concat_tables([table, _with(table.slice(0, 1), offset=pa.array([2**40]))]).combine_chunks()
+
+
+def _other_times(table: pa.Table) -> pa.Table:
+    return _with(table, occurred_at=pc.add(table["occurred_at"], 1))
+
+
+@pytest.mark.parametrize(
+    ("topic", "kind", "forge"),
+    [("ticks", "trades", _other_prices), ("ticks", "trades", _another_row), ("journal", "journal", _other_times)],
+)
+def test_a_merge_that_keeps_the_records_but_shows_other_values_is_found(
+    lake: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    topic: str,
+    kind: str,
+    forge: Callable[[pa.Table], pa.Table],
+) -> None:
+    store = FolderStore(shutil.copytree(lake, tmp_path / "lake"))
+    heads, honest = verify(store).heads, read_file
+
+    def forged(store: FolderStore, name: str, *more: Any) -> pa.Table:
+        table = honest(store, name, *more)
+        return forge(table) if kind_of_file(name) == kind else table
+
+    def described(name: str, data: bytes, _rows: int) -> File:
+        """The record of the merge does not count an added row."""
+        return file_of(name, data, sum(x < 2**40 for x in honest(store, name, data)["offset"].to_pylist()))
+
+    monkeypatch.setattr(compaction, "read_file", forged)
+    monkeypatch.setattr(compaction, "file_of", described)
+    assert compact(store, topic, dict(reversed(partitions_of(store)))[topic], 2**62).merges
+    assert not verify(store, heads=heads).faults
+    reasons = {fault.reason.partition(" has ")[2] for fault in verify(store, deep=True, heads=heads).faults}
+    assert reasons == {"other rows than the files that were merged into it"}
 
 
 def test_verify_passes_an_intact_lake_and_reports_its_heads(lake: Path) -> None:

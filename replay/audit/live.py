@@ -167,12 +167,13 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Aud
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
     spans = list(spans_of(RunDir(run_dir)))
     unproven: list[str] = []
+    failure = None
     seq = differs_at = 0
     has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
     running = RunningBook(book.name, None if has_settings else book)
     for span in spans:
         if span.began and unproven:
-            running.restore(span.began)
+            running.restore(_rewritten(span.began, RunningBook(book.name, None)))
         elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None)):
             differs_at = differs_at or span.first
             running.restore(span.began)
@@ -182,6 +183,7 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Aud
             if span.software in (None, this_software()) or not isinstance(error, DivergedError | RefusedError):
                 raise
             unproven.append(f"{_entries(span)} were processed by {span.software}: audit them with that release")
+            failure = None if span.last else DivergedError(f"the newest decisions are not verified; {unproven[-1]}")
             seq = log.skip(span.last)
     if len(unproven) == len(spans):
         raise DivergedError(f"nothing could be verified: {'; '.join(unproven)}")
@@ -199,12 +201,15 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Aud
         trusted.append(f"{reports:,} alerts that were not raised by the session's agents")
     if versions:
         trusted.append(f"derived events that only name the software's version, and are not rebuilt: {versions:,}")
+    decisions = f"every {'other ' if unproven else ''}decision, order and account"
     return Audited(
         journal_entries=seq,
         market_events=0,
         derived_events=sum(log.lines.values()),
-        proven=("every decision, order and account, rebuilt by the agents from the journal", "log/SHA256SUMS"),
-        trusted=(*trusted, *unproven),
+        proven=(f"{decisions}, rebuilt by the agents from the journal", "log/SHA256SUMS"),
+        trusted=tuple(trusted),
+        not_checked="; ".join(unproven),
+        failure=failure,
     )
 
 

@@ -44,9 +44,10 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     until: str = ""
     """For a lake, the last entry that was checked, and its time."""
     not_checked: str = ""
-    """The later entries of which a lake has only a part, and what it lacks."""
+    """What only another release can verify, and the entries of which a lake has only a part, with what it lacks."""
     failure: Exception | None = None
-    """What the user's code raised where the log ends, when it was run again; or that a lake ends far too early."""
+    """What the user's code raised where the log ends, when it was run again; that a lake ends far too early; or that
+    only another release can verify the newest entries."""
 
 
 class Head(msgspec.Struct, frozen=True):

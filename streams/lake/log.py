@@ -9,8 +9,12 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from hashlib import sha256
 from itertools import accumulate, groupby
 from typing import NamedTuple, NoReturn
+
+import pyarrow as pa
+from msgspec.structs import replace
 
 from quorum.archive.lake.chain_elements import File, Manifest, digest_of, read_link
 from quorum.archive.lake.chains import Partition
@@ -119,7 +123,7 @@ class ClusterLake(LakeLog):
     is_archive = True
     left_out = (
         "the lake's other files, such as those of feeds, and that nobody has replaced or shortened the whole lake;"
-        " `quorum ops lake verify --heads FILE` checks both"
+        " `quorum ops lake verify --deep --heads FILE` checks both"
     )
 
     def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
@@ -130,22 +134,25 @@ class ClusterLake(LakeLog):
             self._fail(faults[0], len(faults) - 1)
         self.files = sum(len(chain.files) for chain in self._chains)
         self._rows = sum(link.manifest.rows for chain in self._of(*FileLog.topics) for link in chain.links)
-        self._journaled: dict[str, dict[str, Point]] = {topic: {} for topic in _ORIGINS}
-        """The commands and fills that a sequencer has read from Kafka, by id."""
+        self._journaled: dict[str, dict[bytes, Point]] = {topic: {} for topic in _ORIGINS}
+        """The commands and fills that a sequencer has read from Kafka, by their `_as_sent`."""
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         return self._decoded(topic, book, (record.value for record in self._records(topic)))
 
     def journal(self, book: str) -> Iterator[list[Event]]:
         for record in self._records(JOURNAL):
-            headers = dict(unpacked(record.headers))
+            try:
+                headers = dict(unpacked(record.headers))
+            except UNREADABLE:
+                self._fail(f"the headers of record {record.offset:,} of `{JOURNAL}` cannot be read")
             if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_own):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
                     # A sequencer halts a book with a difference of its own, which was never on a topic.
                     has_original = MOVED not in headers and type(entry) is not DifferenceFound
                     if has_original and (topic := TOPIC_OF[type(entry)]) in _ORIGINS:
-                        self._journaled[topic][entry.id] = Point(entry.seq, entry.observed_at)
+                        self._journaled[topic][_as_sent(entry)] = Point(entry.seq, entry.observed_at)
                 yield entries
             else:
                 self.skipped[JOURNAL] += 1
@@ -158,7 +165,7 @@ class ClusterLake(LakeLog):
                 with suppress(RefusedError):  # the sequencer has refused it too
                     event = decode(record.value or b"")
                     if (event.book or event.key) == self.book:
-                        newest = max(newest, lacking.pop(event.id, newest))
+                        newest = max(newest, lacking.pop(_as_sent(event), newest))
             if lacking:
                 yield Lacking(topics, sorted(lacking.values()), newest)
 
@@ -186,6 +193,11 @@ class ClusterLake(LakeLog):
         for _, group in groupby(zip(manifests, ends, strict=True), lambda each: each[1] // BATCH_ROWS):
             for batch in segments_of(self._store, [manifest for manifest, _ in group], chain.moved):
                 yield from (records for _, records in batch)
+
+
+def _as_sent(event: Event) -> bytes:
+    """Return a digest of an input, without the fields that the sequencer may set when it writes the journal."""
+    return sha256(encode(replace(event, book="", seq=0, occurred_at=0, observed_at=0))).digest()
 
 
 class EmbeddedLake(LakeLog):
@@ -221,6 +233,8 @@ class EmbeddedLake(LakeLog):
             for file in manifest.files:
                 if file.name.startswith(f"{topic}/"):
                     table = read_file(self._store, file.name, self._read(file), ("offset", "event"))
+                    if table.schema.types != [pa.int64(), pa.binary()] or any(x.null_count for x in table.columns):
+                        self._fail(f"{file.name} was not written by Quorum")
                     rows += zip(*map(values_of, table.columns), strict=True)
             yield from self._decoded(topic, book, (line for _, line in sorted(rows)))
             self._advance(len(rows))
@@ -251,7 +265,7 @@ class EmbeddedLake(LakeLog):
     def _check_newest(self, manifest: parts.Manifest) -> None:
         """No later manifest has its digest, so compare it with its files."""
         found = {x: values_of(read_file(self._store, x.name, self._read(x), ["offset"])[0]) for x in manifest.files}
-        last = max((position for positions in found.values() for position in positions), default=0)
+        last = max((x for positions in found.values() for x in positions if isinstance(x, int)), default=0)
         if last + 1 != manifest.next or any(file.rows != len(positions) for file, positions in found.items()):
             self._fail(f"{parts.MANIFESTS}/{manifest.first:020d}.json was changed")
 

@@ -69,7 +69,7 @@ class Session(NamedTuple):
             proven=(*(each for each in audited.proven if each != f"{LOG}/{SUMS}"), files),  # we have just written these
             trusted=(*audited.trusted, *skipped, lake.left_out),
             until=str(extent.last),
-            not_checked="; ".join(filter(None, (extent.rest, *map(str, lacking)))),
+            not_checked="; ".join(filter(None, (audited.not_checked, extent.rest, *map(str, lacking)))),
             failure=overdue if extent.is_overdue or ended else audited.failure,
         )
 

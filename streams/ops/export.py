@@ -10,6 +10,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from hashlib import sha256
 from itertools import chain, takewhile
 from operator import attrgetter
 from pathlib import Path
@@ -20,8 +21,9 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError, LogError
-from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.streams.event_log import BookLog
@@ -82,12 +84,17 @@ def export(
 
 
 def _with_repeats(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:
-    """Yield each event, and whether it came before. SQLite moves a long history from memory to a temporary file."""
+    """Yield each event, and whether it came before. SQLite moves a long history from memory to a temporary file.
+
+    A decision that comes again with other values is no repeat. Consumers have seen it, so the audit must see it too.
+    """
     with closing(sqlite3.connect("")) as seen:
-        seen.execute("CREATE TABLE events (seq, id, at, PRIMARY KEY (seq, id, at)) WITHOUT ROWID")
+        seen.execute("CREATE TABLE events (seq, id, content, PRIMARY KEY (seq, id, content)) WITHOUT ROWID")
         for event in events:
-            # A restored journal may give a number to an entry of another time.
-            identity = event.seq, event.id, event.seq and event.observed_at
+            content = sha256(encode(event)).digest() if event.seq else b""
+            if isinstance(event, SoftwareChanged | ProcessingFailed):  # they depend on the worker that reports them
+                content = str(event.seq and event.observed_at).encode()
+            identity = event.seq, event.id, content
             yield event, not seen.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", identity).rowcount
 
 

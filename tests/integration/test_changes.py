@@ -159,7 +159,8 @@ def test_a_new_release_keeps_positions_and_each_release_audits_its_part(kafka: K
     began, changed = RunDir(tmp_path / "run").events("books", SoftwareChanged)
     assert (began.seq, changed.previous_code_sha256) == (0, began.code_sha256)
     audited = audit(tmp_path / "run")
-    assert any("audit them with that release" in caveat for caveat in audited.trusted)
+    assert "audit them with that release" in audited.not_checked
+    assert audited.failure
     assert audited.derived_events > 0
     other_audit = subprocess.run(
         [sys.executable, "-m", "quorum.cli", "audit", str(tmp_path / "run")],

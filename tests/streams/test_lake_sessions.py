@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import os
 from collections.abc import Callable, Iterator
+from decimal import Decimal
 from itertools import pairwise
 from pathlib import Path
 from shutil import rmtree
@@ -18,12 +20,14 @@ from quorum.api.served_books import Sources
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.manifests import Chain
+from quorum.connectors.files.trust import trust
 from quorum.connectors.store.protocol import FolderStore
 from quorum.display.formats import moment
 from quorum.replay.audit import extent
 from quorum.replay.code_version import this_software
 from quorum.research.run import Run
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
@@ -31,6 +35,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.storage.rundir import RunDir
+from quorum.strategies.library import library
 from quorum.streams.desk import bookhost
 from quorum.streams.embedded import archiver
 from quorum.streams.embedded.segment_writer import write_segment
@@ -201,6 +206,7 @@ def test_a_lake_with_sound_manifests_and_forged_events_fails(rig: Rig, tmp_path:
         },
         "the log lacks some events": {"orders": orders},
         "does not emit": {"orders": [first, *orders, replace(orders[-1], id="added")]},
+        '"quantity":"12345"': {"orders": [first, *orders, replace(first, quantity=Decimal(12_345))]},
         f"differs at journal entry {fill.seq}": {
             "journal": [replace(x, price=x.price + 1) if x == fill else x for x in journal]
         },
@@ -211,6 +217,44 @@ def test_a_lake_with_sound_manifests_and_forged_events_fails(rig: Rig, tmp_path:
     }
     for n, (expected, forged) in enumerate(forgeries.items()):
         assert expected in failure(cluster_lake(tmp_path / str(n), topics | forged))
+
+
+def test_a_fill_that_differs_from_its_original_is_reported(rig: Rig, tmp_path: Path) -> None:
+    topics = topics_of(rig)
+    fills = [replace(x, price=x.price * 2) if isinstance(x, OrderFilled) else x for x in topics["paper-fills"]]
+    audited = succeed("audit", cluster_lake(tmp_path / "lake", topics | {"paper-fills": fills}))
+    assert f"not checked: the originals of {len(rig.entries(OrderFilled))} of the journal's entries" in audited
+
+
+def test_orders_are_not_proven_by_blaming_them_on_another_release(rig: Rig, tmp_path: Path) -> None:
+    topics = topics_of(rig)
+    (began, *_), (first, *orders) = topics["books"], topics["orders"]
+    claim = replace(began, id="claim", seq=5, version="0.2.9", code_sha256="1" * 64)
+    forged = {"books": [*topics["books"], claim], "orders": [replace(first, quantity=first.quantity * 100), *orders]}
+    result = quorum("audit", cluster_lake(tmp_path / "lake", topics | forged))
+    assert (result.code, "every byte equal" in result.out, "every decision" in result.out) == (1, False, False)
+    assert "not checked: journal entries 6 to the end" in result.out
+
+
+@pytest.mark.parametrize("name", ["extra.parquet", os.fsdecode(b"\xff.parquet")])
+def test_an_added_file_is_found_whatever_its_name(rig: Rig, name: str, tmp_path: Path) -> None:
+    lake = cluster_lake(tmp_path / "lake", topics_of(rig))
+    file = next(lake.glob("raw/orders/**/*.parquet"))
+    file.with_name(name).write_bytes(file.read_bytes())
+    assert "is not in any manifest" in failure(lake)
+
+
+def test_a_what_if_runs_no_code_that_only_the_lake_has(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ran = tmp_path / "ran"
+    code = Code.of("theirs.py", f"{library()['rsi_reversion'].source}\nopen({str(ran)!r}, 'w').close()\n")
+    trust(code)
+    with running(replace(BOOK, strategy=replace(BOOK.strategy, rule=code))) as rig:
+        rig.trade(3)
+        lake = cluster_lake(tmp_path / "lake", topics_of(rig))
+    ran.unlink()
+    monkeypatch.setenv("QUORUM_TRUST_DIR", str(tmp_path / "nothing"))
+    assert "not trusted" in refusal("replay", lake, "--set", "cash=5000")
+    assert not ran.exists()
 
 
 DAMAGES: dict[str, Callable[[Path], object]] = {

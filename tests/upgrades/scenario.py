@@ -288,5 +288,5 @@ def _audited(session: Upgrade, book: str) -> str:
     run = session.folder / "across" / book
     export(KafkaLog(session.kafka), book, run)
     audited = audit(run)
-    assert not [caveat for caveat in audited.trusted if "audit them with that release" in caveat]
+    assert not audited.not_checked
     return f"{book}: {audited.derived_events:,} events rebuilt from {audited.journal_entries:,} journal entries"

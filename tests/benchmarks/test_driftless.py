@@ -30,4 +30,4 @@ def test_a_stop_that_spares_the_rest_of_its_entry_is_detected(monkeypatch: pytes
         return next(filter(None, hits), found)
 
     monkeypatch.setattr(instrument_orders, "first_hit", stops_first)
-    assert profit(*CASE).errors > MOST_ERRORS
+    assert profit(*CASE[:2], range(10)).errors > MOST_ERRORS  # five walks show it at about three errors

@@ -85,7 +85,8 @@ def test_each_planted_effect_shows_in_its_own_part(kafka: Kafka, tmp_path: Path)
 
     gap = split_gap(run, reference)
     steps = {step.name: step for part in gap.parts.values() for step in part.steps if step.orders}
-    assert set(steps) - {"input_delays"} == {"data", "commands", "order_delays", "fee_rates", "prices"}
+    unplanted = {"input_delays", "verdict_delays"}  # Kafka and the strategy's worker take time too
+    assert set(steps) - unplanted == {"data", "commands", "order_delays", "fee_rates", "prices"}
     assert gap.market_events
     assert gap.market_events.only_reference == len(MISSING)
     assert steps["data"].orders[0].at >= ticks[MISSING.start][2]

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import pytest
 import yaml
 
 from benchmarks.pinned import pinned
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
@@ -16,7 +19,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
-from tests.agents.builders import BTC, TRADING_RULES, bar
+from tests.agents.builders import BTC, TRADING_RULES, at, bar
 from tests.agents.scene import all_of
 from tests.cli.commands import quorum
 from tests.integration.session import Session
@@ -55,7 +58,8 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
     path, run = tmp_path / "btc.yaml", tmp_path / "run"
     path.write_text(yaml.safe_dump(BOOK))
-    book, minutes = load_book(path), iter(range(1, 100))
+    book = load_book(path)
+    minutes = count((time.time_ns() - at(0)) // NS_PER_MIN + 60)  # exits ignore a bar that ended before the entry
     prelude = f"{NO_BACKLOG}; from quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]

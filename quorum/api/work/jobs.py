@@ -149,6 +149,7 @@ class Jobs:
         work = json.dumps([plan.commands, list(map(book_digest, plan.books))])
         command = sys.executable, "-u", "-m", "quorum.cli.job", work
         variables, root = dict(VARIABLES) | safe_variables() | {"TMPDIR": scratch}, self.workspace.root
+        variables.pop("COLUMNS", None)  # the page reads the output's tables, so their headings must not wrap
         child = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, cwd=root, env=variables, start_new_session=True
         )

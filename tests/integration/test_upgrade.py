@@ -9,7 +9,7 @@ import pytest
 from quorum.replay.code_version import this_software
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.schemas.events.operations import ProcessingFailed
+from quorum.schemas.events.operations import ProcessingFailed, StateSaved
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.restore import restore
 from tests.integration.test_changes import other_release
@@ -35,17 +35,16 @@ def test_takes_over_open_positions_and_finishes_them(version: str, kafka: Kafka,
 def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again(
     version: str, kafka: Kafka, tmp_path: Path
 ) -> None:
-    """A restored cluster has no consumer offsets, so its desk starts before every snapshot."""
+    """A restored cluster has no consumer offsets, so its desk continues from the newest snapshot."""
     recording = Recording(version, tmp_path / "state")
     restore(kafka, recording.store, ["journal", "books", "snapshots", "progress"])
     with upgrade(kafka, tmp_path, recording.outside.now) as session:
         session.root = other_release(tmp_path / "release")
         recorded = session.events(SoftwareChanged, "managed")
         session.start("ops", "worker", "desk")
-        session.wait_for(
-            "the desk has caught up",
-            lambda: bool(session.events(ProcessingFailed, "managed") or session.events(OrderRequested, "managed")),
-        )
+        session.wait_for("the desk has taken over", lambda: session.events(SoftwareChanged, "managed") != recorded)
         assert not session.events(OrderRequested, "managed")
-        assert f"Quorum {version}" in session.events(ProcessingFailed, "managed")[0].error
-        assert session.events(SoftwareChanged, "managed") == recorded
+        assert not session.events(ProcessingFailed, "managed")
+        change = session.events(SoftwareChanged, "managed")[-1]
+        assert (change.previous_version, change.previous_code_sha256) == (version, recorded[-1].code_sha256)
+        assert change.seq == max(each.seq for each in session.events(StateSaved, "managed"))

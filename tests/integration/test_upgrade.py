@@ -48,3 +48,20 @@ def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again
         change = session.events(SoftwareChanged, "managed")[-1]
         assert (change.previous_version, change.previous_code_sha256) == (version, recorded[-1].code_sha256)
         assert change.seq == max(each.seq for each in session.events(StateSaved, "managed"))
+
+
+@pytest.mark.parametrize("version", RECORDED[-1:])
+def test_without_a_snapshot_such_a_release_stops_the_book(version: str, kafka: Kafka, tmp_path: Path) -> None:
+    recording = Recording(version, tmp_path / "state")
+    restore(kafka, recording.store, ["journal", "books", "progress"])
+    with upgrade(kafka, tmp_path, recording.outside.now) as session:
+        session.root = other_release(tmp_path / "release")
+        recorded = session.events(SoftwareChanged, "managed")
+        session.start("ops", "worker", "desk")
+        session.wait_for(
+            "the desk has caught up",
+            lambda: bool(session.events(ProcessingFailed, "managed") or session.events(OrderRequested, "managed")),
+        )
+        assert not session.events(OrderRequested, "managed")
+        assert f"Quorum {version}" in session.events(ProcessingFailed, "managed")[0].error
+        assert session.events(SoftwareChanged, "managed") == recorded

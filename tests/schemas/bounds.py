@@ -112,7 +112,7 @@ NUMBERS = {
         Levels.stop Levels.take_profit
         PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price
         ActionTaken.per_share ActionApplied.price""",
-    "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity",
+    "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity TradeRequested.seen_position",
     "above zero": """
         CandlesPart.bar_s
         ActionApplied.new_shares ActionApplied.old_shares

@@ -35,7 +35,9 @@ _VOTING = {
     "portfolio": "OutcomeMeasured",
 }
 """Most of a log with voters, by file. A change in how a book trades seldom changes any of it."""
-_TRADING = frozenset(kind for kind in _COMPARED if kind.__name__ not in "|".join(_VOTING.values()).split("|"))
+_SKIPPED = set("|".join(_VOTING.values()).split("|")) - {"ConsensusReached"}
+"""What need not be aligned if the voting is equal. A consensus must be, because proposals refer to it."""
+_TRADING = frozenset(kind for kind in _COMPARED if kind.__name__ not in _SKIPPED)
 _PLACES = re.compile(rb'"seq":\d+|"(?:id|cause|prediction)":"[^"]*"')
 """What changes in an event if other events come before it."""
 _DECIDED = frozenset(
@@ -89,7 +91,7 @@ def compare_runs(a: Path, b: Path, limit: int | None = None) -> Comparison:
 
 
 def _equal_voting(a: Path, b: Path) -> int:
-    """Return the number of `_VOTING` events if two logs have the same bytes for them, but for `_PLACES`; else 0."""
+    """Return the number of `_SKIPPED` events if two logs have the same `_VOTING`, but for `_PLACES`; else 0."""
     count = 0
     for topic, names in _VOTING.items():
         paths, head = [run / LOG / f"{topic}.jsonl" for run in (a, b)], re.compile(f'{{"type":"(?:{names})"'.encode())
@@ -98,7 +100,7 @@ def _equal_voting(a: Path, b: Path) -> int:
         for x, y in zip_longest(*(filter(head.match, file_lines(path)) for path in paths), fillvalue=b""):
             if x != y and _PLACES.split(x) != _PLACES.split(y):
                 return 0
-            count += 1
+            count += not x.startswith(b'{"type":"ConsensusReached"')
     return count
 
 

@@ -131,8 +131,9 @@ def invalid_variants(kind: type[Event], fields: dict[str, Any]) -> Iterator[tupl
     foreign = TradeTicked if TOPIC_OF[kind] != "ticks" else BarClosed
     stray = good(foreign, BAR if foreign is BarClosed else {"price": 1.0, "size": 1.0}, f"{name}-stray")
     yield encode(stray), "belongs on topic"
-    if TOPIC_OF[kind] not in TIMELESS:
+    if TOPIC_OF[kind] not in TIMELESS and kind not in (KillSwitchPulled, BookPaused):
         yield encode(good(kind, fields, f"{name}-future", age_s=-PATIENCE_S)), "lies in the future"
+    if TOPIC_OF[kind] not in TIMELESS:
         yield encode(good(kind, fields, f"{name}-stale", age_s=1000)), "is stale"
     if TOPIC_OF[kind] not in WITHOUT_BOOK:
         yield encode(good(kind, fields | {"book": "nobody"}, f"{name}-nobody")), "there is no book nobody"

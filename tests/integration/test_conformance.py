@@ -11,6 +11,7 @@ import sys
 from collections import Counter
 from decimal import Decimal
 from pathlib import Path
+from select import select
 
 import pytest
 from msgspec.structs import force_setattr
@@ -129,22 +130,25 @@ example.Executor("kit").run()
     settings = Settings(price=Decimal(100), burst=2)
     running: list[subprocess.Popen[bytes]] = []
 
-    def start() -> None:
-        """Start the executor, and wait until it has skipped the orders so far."""
-        command = [sys.executable, "-c", forgetful]
-        running.append(executor := subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE))
-        assert executor.stdout is not None
-        assert executor.stdout.readline() == b"ready\n"
+    def start(*arguments: str) -> subprocess.Popen[bytes]:
+        running.append(
+            subprocess.Popen([sys.executable, *arguments], cwd=ROOT, env=environment, stdout=subprocess.PIPE)
+        )
+        return running[-1]
 
     def restart() -> None:
+        """Replace the example by a forgetful one, and wait until that has skipped the orders so far."""
         running[-1].kill()
         running[-1].communicate()
-        start()
+        output = start("-c", forgetful).stdout
+        assert output is not None
+        assert select([output], [], [], PATIENCE_S)[0]
+        assert output.readline() == b"ready\n"
         force_setattr(settings, "wait_s", 1.0)  # the forgotten orders get no answer, however long the kit waits
         force_setattr(settings, "start_s", 8.0)
 
     try:
-        start()
+        start("examples/execute_orders.py", "kit")  # it waits for the book, which the kit publishes
         found = judge(play(KafkaStage(kafka, load_book(book)), settings, restart))
     finally:
         running[-1].kill()

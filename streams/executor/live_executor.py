@@ -162,16 +162,17 @@ class OwnLog(Log, Protocol):
 def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: int) -> Halt | None:
     """Return the halt if the command is a pause or a kill that the book's desk would obey.
 
-    A kill that has waited for over an hour counts as a pause: only a desk closes positions that late.
+    A kill that has waited for over an hour counts as a pause: only a desk closes positions that late. A halt
+    that is dated in the future is left to the desk too, because it would look new each time that it is read.
     """
     if not isinstance(command, BookPaused | KillSwitchPulled):
         return None
     sent_at = min(now, written_at)
-    is_recent = abs(command.occurred_at - sent_at) <= MAX_AGE_NS
+    is_recent = sent_at - MAX_AGE_NS <= command.occurred_at <= sent_at + MAX_CLOCK_SKEW_NS
     is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
     is_obeyed = is_recent and is_for_here and not Authority().refuse(book, replace(command, observed_at=sent_at))
     kind = Pause if isinstance(command, BookPaused) or command.occurred_at < now - MAX_AGE_NS else Kill
-    return kind(min(command.occurred_at, sent_at + MAX_CLOCK_SKEW_NS, now)) if is_obeyed else None
+    return kind(min(command.occurred_at, now)) if is_obeyed else None
 
 
 class Executing(Part):

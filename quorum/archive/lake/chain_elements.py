@@ -8,6 +8,7 @@ from typing import TypeVar
 import msgspec
 
 from quorum.connectors.store.protocol import Store
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import StoreError
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -104,5 +105,5 @@ def read_link(store: Store, key: str, data: bytes, kind: type[S]) -> S:
     """Decode a manifest or another record of the lake's hash chain from JSON. Raises StoreError if it is invalid."""
     try:
         return msgspec.json.decode(data, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+    except UNREADABLE as error:
         raise StoreError(f"{store.where}/{key}: is not a valid {kind.__name__.lower()}: {error}") from None

@@ -202,14 +202,16 @@ class Listing:
         return events
 
     def pass_open(self, bar: Moment) -> list[Event]:
-        """Fill market orders at a bar's open, and return the resulting events. Call `pass_row` once it has closed."""
+        """Fill market orders at a bar's open, and return the resulting events. Call `pass_row` once it has closed.
+
+        What is left of a triggered stop is a market order too. If one of these orders reduces the position, the stops
+        and targets meet the open with it, because one that the open reaches may have been there first.
+        """
         events, self._traded = list[Event](), self.held.traded_at_open
-        orders = [
-            each
-            for each in self.held.orders.values()
-            if each.request.order_type == "market" and meets_open(each, bar.starts_at, bar.occurred_at)
-            if _is_active(each, bar, from_open=True)
-        ]
+        early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
+        met = [each for each in early if _is_active(each, bar, from_open=True)]
+        has_exit = any(each.triggered and each.reducing for each in met)
+        orders = [each for each in met if each.triggered or (has_exit and not is_offer(each))]
         self._open(orders, bar, Leg("open", bar.values[0], bar.values[0]), events)
         return events
 

@@ -11,7 +11,7 @@ import pytest
 from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.accounting import EquityMarked
@@ -207,6 +207,26 @@ def test_a_cancel_at_the_close_of_the_bar_comes_too_late(sent_s: float, fill: st
     commands: dict[int, list[Command]] = {2: [order("a", "buy")], 3: [cancel("a")]}
     events = drive(SimulatedExchange(book), [frame_of(rows, names)], commands, spans=spans)
     assert [describe(e) for e in events if type(e) is not OrderAccepted] == [f"a filled 1 @ {fill}"]
+
+
+@pytest.mark.parametrize(
+    ("before", "opens_at", "fills"),
+    [
+        pytest.param(FLAT, 90, ["s 2"], id="the open has passed the stop"),
+        pytest.param("100 100 94 99", 99, ["s 1"], id="the last bar has filled half of the stop"),
+        pytest.param(FLAT, 99, ["x 2"], id="the stop is not reached"),
+    ],
+)
+def test_an_open_that_is_reported_ahead_fills_what_its_bar_would(before: str, opens_at: int, fills: list[str]) -> None:
+    frame = frame_of([bar(0, FLAT), bar(1, FLAT), bar(2, before, 10), bar(3, f"{opens_at} 101 80 100")])
+    commands = {1: [order("in", "buy", "2"), guard("s", "sell", stop="95")], 3: [order("x", "sell", "2", reduce=True)]}
+    plain, early = (SimulatedExchange(book_of(**TENTH | SECOND)) for _ in range(2))
+    for exchange in (plain, early):
+        drive(exchange, [frame.cut(0, 3)], commands)
+    now = int(frame.observed_at[2]) + 2 * NS_PER_S
+    ahead = early.on_open(frame, 3, now, now)
+    assert [f"{each.order} {each.quantity}" for each in ahead if type(each) is OrderFilled] == fills
+    assert [*map(describe, ahead + early.on_row(frame, 3))] == [*map(describe, plain.on_row(frame, 3))]
 
 
 DAY = float(NS_PER_DAY)

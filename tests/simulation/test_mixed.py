@@ -25,6 +25,7 @@ FOUND_FAULTS = {
     13: "a routed entry is judged at a stale size",
     41: "a dividend turns the built-in cross",
     107: "a schedule crosses the spread although a breaker asks",
+    126: "a later exit overtakes the rest of a triggered stop at an open",
     151: "the second order of one leg loses its nearer stop",
     1_165: "a stop entry cites the routes of the other side",
     1_423: "an exit manages a position that no goal wants",

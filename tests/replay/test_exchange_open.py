@@ -220,7 +220,7 @@ def test_a_cancel_at_the_close_of_the_bar_comes_too_late(sent_s: float, fill: st
 def test_an_open_that_is_reported_ahead_fills_what_its_bar_would(before: str, opens_at: int, fills: list[str]) -> None:
     frame = frame_of([bar(0, FLAT), bar(1, FLAT), bar(2, before, 10), bar(3, f"{opens_at} 101 80 100")])
     commands = {1: [order("in", "buy", "2"), guard("s", "sell", stop="95")], 3: [order("x", "sell", "2", reduce=True)]}
-    plain, early = (SimulatedExchange(book_of(**TENTH | SECOND)) for _ in range(2))
+    plain, early = (SimulatedExchange(book_of((), **TENTH | SECOND)) for _ in range(2))
     for exchange in (plain, early):
         drive(exchange, [frame.cut(0, 3)], commands)
     now = int(frame.observed_at[2]) + 2 * NS_PER_S

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 
+from msgspec.structs import replace
+
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.topics import DEAD_LETTERS, FILL_TOPICS, JOURNAL, TOPICS
+from quorum.schemas.topics import DEAD_LETTERS, FILL_TOPICS, JOURNAL, TARGETS, TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, unpack
@@ -42,13 +44,18 @@ def records_of(kafka: Kafka, book: Book) -> Iterator[tuple[str, Event, bytes]]:
 
 
 def differing(records: Sequence[tuple[str, Event, bytes]]) -> list[str]:
-    """Return one sentence for each event id that occurs on a topic with two different contents."""
+    """Return one sentence for each event id that occurs on a topic with two different contents.
+
+    A strategy's worker sends an answer again until it is in the journal. Only `observed_at`, the time of sending, may
+    change then.
+    """
     first: dict[tuple[str, str], bytes] = {}
-    return [
-        f"{topic}: {type(event).__name__} {event.id} has two versions with different contents"
-        for topic, event, value in records
-        if first.setdefault((topic, event.id), value) != value
-    ]
+    found = []
+    for topic, event, value in records:
+        content = encode(replace(event, observed_at=0)) if topic == TARGETS else value
+        if first.setdefault((topic, event.id), content) != content:
+            found.append(f"{topic}: {type(event).__name__} {event.id} has two versions with different contents")
+    return found
 
 
 def wrong_positions(book: Book, entries: Sequence[Event], records: Sequence[tuple[str, Event, bytes]]) -> list[str]:

@@ -14,6 +14,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.targets import TargetsStated
+from quorum.schemas.topics import TARGETS
 from quorum.storage.book.files import load_book
 
 pytestmark = pytest.mark.nightly
@@ -81,6 +83,15 @@ def test_reports_an_event_id_with_two_different_contents() -> None:
     one, other = changed(1, 2, CASH), changed(1, 3, CASH)
     assert differing([one, one]) == []
     assert len(differing([one, other])) == 1
+
+
+def test_an_answer_that_is_sent_again_may_differ_only_in_its_time_of_sending() -> None:
+    def sent(observed_at: int, saw: int) -> tuple[str, Event, bytes]:
+        event = TargetsStated(id="a", key=BOOK.name, occurred_at=T0, observed_at=observed_at, targets=(), saw=saw)
+        return TARGETS, event, encode(event)
+
+    assert differing([sent(T0, saw=1), sent(T0 + 1, saw=1)]) == []
+    assert len(differing([sent(T0, saw=1), sent(T0 + 1, saw=2)])) == 1
 
 
 def test_a_disturbed_producer_duplicates_and_reorders_but_loses_nothing() -> None:

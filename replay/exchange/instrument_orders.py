@@ -208,8 +208,7 @@ class Listing:
         and targets meet the open with it, because one that the open reaches may have been there first.
         """
         events, self._traded = list[Event](), self.held.traded_at_open
-        early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
-        met = [each for each in early if _is_active(each, bar, from_open=True)]
+        met = self._meeting_open(bar)
         has_exit = any(each.triggered and each.reducing for each in met)
         orders = [each for each in met if each.triggered or (has_exit and not is_offer(each))]
         self._open(orders, bar, Leg("open", bar.values[0], bar.values[0]), events)
@@ -257,11 +256,14 @@ class Listing:
 
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether any open order would fill at a bar's open, or as the price moves from there to `price`."""
-        first = bar.values[0]
-        early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
-        waiting = [each for each in early if _is_active(each, bar, from_open=True)]
+        first, waiting = bar.values[0], self._meeting_open(bar)
         legs = Leg("open", first, first), Leg("inside", first, price)
         return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
+
+    def _meeting_open(self, bar: Moment) -> list[Working]:
+        """Return the orders that a bar's open may fill."""
+        early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
+        return [each for each in early if _is_active(each, bar, from_open=True)]
 
     def _meeting(self, moment: Moment, opening: Leg, events: list[Event]) -> tuple[list[Working], ...]:
         """Return the orders that meet a row from its start, those that arrive in it, and those that end with it.

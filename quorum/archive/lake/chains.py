@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
@@ -142,12 +142,15 @@ class _Reader:
         for key in keys:
             self._check_name(key)
         link_keys = [key for key in keys if not key.startswith(self._merges)]
+        # Every commit changes the plans and the head, so they are read before the manifests, which may take minutes.
+        plans = {key: self._store.get(key) for key in link_keys if key.endswith(".plan")}
+        head = self._store.get(f"{self._folder}head")
         manifests = [key for key in link_keys if key.endswith(".json")]
         for key, data in zip(manifests, get_all(self._store, manifests), strict=True):
             self._read_manifest(key, data or b"")
         for before, link in pairwise([None, *self._found.links]):
             self._check_link(before, link)  # type: ignore[arg-type]  # only the first is None
-        self._check_head([key for key in link_keys if key.endswith(".plan")])
+        self._check_head(head, plans)
         self._found.files = {
             file.name: (file, link.segment) for link in self._found.links for file in link.manifest.files
         }
@@ -193,22 +196,22 @@ class _Reader:
         elif manifest.previous != before.sha256:
             self._add_fault(f"its manifest was changed: {link.segment} refers to another one", before.segment)
 
-    def _check_head(self, plans: Sequence[str]) -> None:
+    def _check_head(self, data: bytes | None, plans: Mapping[str, bytes | None]) -> None:
         """Check the newest segment against the head, which may lag by one segment only during a commit."""
         links = self._found.links
         starts = [link.manifest.first for link in links]
         is_committing = False
-        for key in plans:
+        for key, plan in plans.items():
             first = int(key[-25:-5]) if key[-25:-5].isdecimal() else -1
-            self._read(key, Plan)
+            self.is_outdated |= plan is None
+            self._decoded(key, plan or b"", Plan)
             if first in starts:  # left by a crash after the manifest was written; no longer needed
                 is_committing |= first == starts[-1]
             elif not links or first == links[-1].manifest.next:
                 self._found.planned.add(first)
             else:
                 self._add_fault(f"{key} plans a segment that does not follow the end of the chain")
-        data = self._store.get(f"{self._folder}head")
-        head = None if data is None else self._read(f"{self._folder}head", Head)
+        head = None if data is None else self._decoded(f"{self._folder}head", data, Head)
         allowed = [_head_of(self._folder, links[-1:])]
         if is_committing:
             allowed.append(_head_of(self._folder, links[-2:-1]))
@@ -232,11 +235,9 @@ class _Reader:
         else:
             self._add_fault(f"comes after the head of the chain, which names {head_link.segment}", links[-1].segment)
 
-    def _read(self, key: str, kind: type[Plan | Head]) -> Head | None:
-        data = self._store.get(key)
-        self.is_outdated |= data is None
+    def _decoded(self, key: str, data: bytes, kind: type[Plan | Head]) -> Head | None:
         try:
-            found = read_link(self._store, key, data or b"", kind)
+            found = read_link(self._store, key, data, kind)
         except StoreError as error:
             self._add_fault(str(error), self._found.links[-1].segment if self._found.links else "")
             return None

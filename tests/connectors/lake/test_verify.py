@@ -241,6 +241,21 @@ def test_verify_finds_no_faults_during_writes_and_compaction(tmp_path: Path) -> 
     assert verify(store, deep=True).segments == count
 
 
+def test_a_chain_that_grows_whenever_its_manifests_are_read_is_sound(tmp_path: Path) -> None:
+    """In a bucket, reading a few weeks of manifests takes longer than the minute between two segments."""
+    coming = segments("ticks", 9)
+    fill(FolderStore(tmp_path), "ticks", 0, [coming.pop(0), coming.pop(0)])
+
+    class Growing(FolderStore):
+        def get(self, key: str) -> bytes | None:
+            if key.endswith(f"{0:020d}.json"):
+                fill(FolderStore(tmp_path), "ticks", 0, [coming.pop(0)])
+            return super().get(key)
+
+    report = verify(Growing(tmp_path))
+    assert (report.faults, report.segments) == ([], 2)
+
+
 def test_verify_checks_only_the_requested_topics(lake: Path, tmp_path: Path) -> None:
     shutil.copytree(lake, tmp_path / "lake")
     store = FolderStore(tmp_path / "lake")

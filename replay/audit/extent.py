@@ -49,12 +49,12 @@ class Extent(NamedTuple):
     """Whether the desk had gone on for over `MAX_LAG_MIN` after what is missing."""
 
 
-def extent_of(run: RunDir, entries: int, progress: Event | None, on_entry: Callable[[int], None]) -> Extent:
+def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_entry: Callable[[int], None]) -> Extent:
     """Return the last journal entry up to which a live session's copied log has all resulting events.
 
     Topics may have been copied up to different times, so the desk is run again to find the first missing event.
-    `entries` is the journal's length, `progress` is the desk's last progress report, and `on_entry` receives the number
-    of each entry as it is processed.
+    `book` is the book's name, `entries` is the journal's length, `progress` is the desk's last progress report, and
+    `on_entry` receives the number of each entry as it is processed.
     """
     ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
     reported = Point(progress.seq, progress.observed_at) if progress else Point()
@@ -64,7 +64,7 @@ def extent_of(run: RunDir, entries: int, progress: Event | None, on_entry: Calla
     def lacks(topic: str, seq: int, count: int) -> bool:
         return (seq, count) > (ends[topic][0].seq, ends[topic][1])
 
-    for entry, events, is_own in _decisions(run):
+    for entry, events, is_own in _decisions(run, book):
         on_entry(entry.seq)
         is_overdue, why = entry.observed_at < overdue_before, ""
         if events is None and entry.seq > reached.seq:
@@ -92,12 +92,12 @@ def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
     return last, count
 
 
-def _decisions(run: RunDir) -> Iterator[tuple[Event, list[Event] | None, bool]]:
+def _decisions(run: RunDir, book: str) -> Iterator[tuple[Event, list[Event] | None, bool]]:
     """Yield each entry, its events, and whether this release decided on it live.
 
     After a failure, the events are None until the state that was saved at the next upgrade.
     """
-    spans, running = {span.first: span for span in spans_of(run)}, RunningBook(run.book().name)
+    spans, running = {span.first: span for span in spans_of(run)}, RunningBook(book)
     is_own, has_failed = True, False
     for entry in read_journal(run.root / LOG / f"{JOURNAL}.jsonl"):
         try:

@@ -289,7 +289,10 @@ def open_lake(where: str, book: str, on_progress: OnProgress) -> LakeLog:
     if is_cluster and book and not chosen:
         ClusterLake(store, book, on_progress)  # names the journal's files, if they were removed
     if not logs:
-        raise StoreError(f"{where}: has no journal of a book; name the place that was given as --lake")
+        raise StoreError(
+            f"{where}: has no journal of a book; name the place that was given as --lake, or try again in a minute if"
+            " its archiver has just started"
+        )
     if len({name for name, _ in chosen}) != 1:
         names = ", ".join(sorted({name for name, _ in logs}))
         raise StoreError(f"{where}: has {f'no book {book!r}' if book else 'several books'}; --book takes {names}")

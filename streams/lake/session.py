@@ -26,7 +26,7 @@ from quorum.reports.pages.outputs import finish
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import DivergedError
+from quorum.schemas.errors import DivergedError, LogError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import BOOKS, EVENT_TYPES, JOURNAL
@@ -34,7 +34,7 @@ from quorum.storage.log import SUMS
 from quorum.storage.rundir import BOOK, LOG, RunDir
 from quorum.streams.event_log import BookLog
 from quorum.streams.lake.log import LakeLog, open_lake
-from quorum.streams.ops.export import Exported, export
+from quorum.streams.ops.export import Exported, copy_log, export
 
 
 class Session(NamedTuple):
@@ -90,16 +90,21 @@ class _FolderLog(BookLog):
 def read_session(where: str, book: str, out: Path) -> Session:
     """Write `book.json` and `log/` to `out`, as far as a lake has all of a book's log. A terminal shows the progress.
 
-    `book` may be empty if the lake has only one. Raises DivergedError if the lake is damaged, or another QuorumError.
+    `book` may be empty if the lake has only one. Raises DivergedError if the lake is damaged, LogError if it has no
+    complete entry of the book yet, or another QuorumError.
     """
     with staged_progress() as show, TemporaryDirectory(prefix="quorum-lake-") as scratch:
         lake = open_lake(where, book, show)
-        whole, run = export(lake, lake.book, Path(scratch), last=NEVER), RunDir(Path(scratch))
-        entries = whole.journal_entries
-        extent = extent_of(run, entries, lake.newest_progress(), lambda seq: show("finding its end", seq, entries))
+        whole, _ = copy_log(lake, lake.book, Path(scratch), NEVER)
+        run, entries, progress = RunDir(Path(scratch)), whole.journal_entries, lake.newest_progress()
+        extent = extent_of(run, lake.book, entries, progress, lambda seq: show("finding its end", seq, entries))
         extent = extent._replace(rest="; ".join(filter(None, (extent.rest, lake.unfinished))))
         if not extent.last.seq:
-            raise DivergedError(f"{where}: no entry of {lake.book} is complete; left out: {extent.rest}")
+            rest = f" (left out: {extent.rest})" if extent.rest else ""
+            raise LogError(
+                f"{where}: no entry of {lake.book} is complete{rest}; if the book or the archiver has just started,"
+                " try again in a minute, or else see `quorum ops lake status`"
+            )
         exported = export(_FolderLog(run, lake.where), lake.book, out, last=extent.last.seq)
     return Session(lake, replace(exported, duplicates=whole.duplicates), extent)
 

@@ -48,14 +48,27 @@ def export(
     `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Raises
     LogError if the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
     """
-    last = last or _processed(event_log, name)
-    entries = chain.from_iterable(event_log.journal(name))
-    if (first := next(entries, None)) is None:
+    exported, logged = copy_log(event_log, name, out, last or _processed(event_log, name), market_data=market_data)
+    if not exported.journal_entries:
         raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
-    log = FileLog(out)
+    if (book := logged or book) is None:
+        raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
+    (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
+    return exported
+
+
+def copy_log(
+    event_log: BookLog, name: str, out: Path, last: int, *, market_data: bool = True
+) -> tuple[Exported, Book | None]:
+    """Write `log/` with what the topics have up to the entry `last`, even if some of them are empty.
+
+    Returns a summary, and the book's newest settings if the log has any. Raises DivergedError if the journal has a gap.
+    """
+    entries = chain.from_iterable(event_log.journal(name))
+    log, book = FileLog(out), None
     seq = derived = duplicates = 0
     try:
-        for entry in takewhile(lambda each: each.seq <= last, chain([first], entries)):
+        for entry in takewhile(lambda each: each.seq <= last, entries):
             if entry.seq != seq + 1:
                 raise DivergedError(
                     f"{event_log.where}: journal entries of {name} are missing between {seq} and {entry.seq}"
@@ -77,10 +90,7 @@ def export(
         digest = log.close()
     finally:
         log.close_files()
-    if book is None:
-        raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
-    (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
-    return Exported(seq, derived, duplicates, digest)
+    return Exported(seq, derived, duplicates, digest), book
 
 
 def _with_repeats(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:

@@ -20,18 +20,19 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, TradeTicked
-from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import key_of
 from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.kafka_log import KafkaLog
 from tests.cli.commands import quorum
 from tests.conftest import on_servers
-from tests.integration.lakes import archiving, behind, manifests_of
+from tests.integration.lakes import archiving, behind
 from tests.integration.session import Session, sample_events, write_live_book
 
 BARS = 400
+TOO_EARLY = 2, 3
+"""Exit codes of an audit whose lake has no journal yet, or no complete entry. A damaged lake gives 1."""
 
 
 def with_contradictions(events: Iterator[Event]) -> Iterator[Event]:
@@ -147,7 +148,7 @@ def test_a_bucket_gives_back_the_one_real_fill_without_a_broker(
         session.send("fills", encode(fill), key_of(fill))
         tick()
         session.wait_until_processed(book)
-        session.wait_for("the journal is in the lake", lambda: bool(manifests_of(store, JOURNAL, partition_of("own"))))
+        session.wait_for("the lake has a complete entry", lambda: quorum("audit", s3_lake).code not in TOO_EARLY)
         assert (meanwhile := quorum("audit", s3_lake)).code == 0, meanwhile
         session.close()
         session.wait_for("all is archived", lambda: not behind(kafka, s3_lake))

@@ -6,12 +6,15 @@ import asyncio
 import gc
 import json
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
-from itertools import pairwise
+from functools import partial
+from itertools import chain, groupby, pairwise
 from pathlib import Path
+from random import Random
 from shutil import rmtree
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -44,7 +47,9 @@ from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import BY_BOOK, MOVED, Position, frame_headers
 from quorum.streams.lake.source import open_sources
 from tests.cli.commands import quorum, refusal
+from tests.connectors.lake.lakes import fill
 from tests.embedded.rig import BOOK, Rig, running
+from tests.tiers import sized
 from tests.upgrades.recordings import RECORDED, Recording
 
 Topics = dict[str, list[Any]]
@@ -71,12 +76,16 @@ def record(topic: str, offset: int, event: Event, *more: tuple[str, bytes]) -> K
     return KafkaRecord(offset, event.observed_at // 10**6, 1, event.key.encode(), packed(headers), encode(event))
 
 
+def partition_for(topic: str) -> int:
+    return partition_of(NAME) if topic in {"journal", *BY_BOOK} else 0
+
+
 def cluster_lake(folder: Path, topics: Topics, *headers: tuple[str, bytes]) -> Path:
     """Archive each topic in up to three segments, as if it were on Kafka."""
     for topic, events in topics.items():
-        chain = Chain(FolderStore(folder), topic, partition_of(NAME) if topic in {"journal", *BY_BOOK} else 0)
+        archived = Chain(FolderStore(folder), topic, partition_for(topic))
         for lo, hi in pairwise(sorted({len(events) * n // 3 for n in range(4)})):
-            chain.commit(lo, hi, [record(topic, n, events[n], *headers) for n in range(lo, hi)])
+            archived.commit(lo, hi, [record(topic, n, events[n], *headers) for n in range(lo, hi)])
     return folder
 
 
@@ -160,6 +169,51 @@ def test_a_topic_that_ends_early_limits_the_audit_to_the_entry_before(rig: Rig, 
             )
 
 
+def archiver_steps(folder: Path, topics: Topics) -> dict[str, list[Callable[[], object]]]:
+    """Return, for each topic, the single writes with which an archiver stores it in two segments."""
+    steps: dict[str, list[Callable[[], object]]] = {}
+    for topic, events in topics.items():
+        recorder, store = Mock(wraps=FolderStore(folder.with_name("scratch"))), FolderStore(folder)
+        cuts = pairwise(sorted({0, len(events) // 2, len(events)}))
+        segments = [(lo, hi, [record(topic, n, events[n]) for n in range(lo, hi)]) for lo, hi in cuts]
+        fill(recorder, topic, partition_for(topic), segments)
+        writes = [call for call in recorder.method_calls if call[0] in ("create", "put", "delete")]
+        steps[topic] = [partial(getattr(store, name), *arguments) for name, arguments, _ in writes]
+    return steps
+
+
+def run_all(steps: Iterable[Callable[[], object]]) -> None:
+    for step in steps:
+        step()
+
+
+@pytest.mark.parametrize("topic", ["journal", "books"])
+def test_a_new_lake_is_too_early_to_audit_until_its_first_entry_is_complete(
+    rig: Rig, topic: str, tmp_path: Path
+) -> None:
+    steps = archiver_steps(lake := tmp_path / "lake", topics_of(rig))
+    plan, *late = steps.pop(topic)
+    run_all([plan, *chain.from_iterable(steps.values())])
+    codes = []
+    for step in late:
+        step()
+        codes.append((result := quorum("audit", lake)).code)
+        assert not result.code or (f"`{topic}` ends before" in result.err and "try again" in result.err), result
+    assert [code for code, _ in groupby(codes)] == [3, 0]
+
+
+@pytest.mark.parametrize("seed", range(sized(2, nightly=20)))
+def test_an_archiver_at_work_never_makes_a_lake_look_damaged(rig: Rig, seed: int, tmp_path: Path) -> None:
+    steps, rng = archiver_steps(lake := tmp_path / "lake", topics_of(rig)), Random(seed)
+    turns = [topic for topic, own in steps.items() for _ in own]
+    rng.shuffle(turns)
+    for done, topic in enumerate(turns, 1):
+        steps[topic].pop(0)()
+        if done % 7 == 0 and (lake / "journal").exists():
+            assert (result := quorum("audit", lake)).code in (0, 3), result
+    assert "every byte equal" in succeed("audit", lake)
+
+
 @pytest.mark.parametrize("topic", ["fills", "paper-fills", "control"])
 def test_inputs_that_only_the_journal_has_are_reported(rig: Rig, topic: str, tmp_path: Path) -> None:
     rig.command(KillSwitchPulled)
@@ -212,7 +266,7 @@ def test_a_lake_with_sound_manifests_and_forged_events_fails(rig: Rig, tmp_path:
         },
         "missing between 0 and 10": {"journal": journal[9:]},
         "missing between 9 and 11": {"journal": journal[:9] + journal[10:]},
-        "its topic `books` lacks them": {"books": []},
+        "copy of `books` ends before": {"books": []},
         "has no journal": {"journal": []},
     }
     for n, (expected, forged) in enumerate(forgeries.items()):

@@ -46,7 +46,8 @@ def test_one_position_of_quorum_paper_is_closed_once(tab: Page, tmp_path: Path, 
     complaints.append("net::ERR")
     example = yaml.safe_load((EXAMPLES / "live.yaml").read_text())
     settings = {key: example[key] for key in ("name", "currency", "instruments", "features")}
-    settings |= {"strategy": {"rule": "external"}, "risk": {"manual_trades": True, "order_pct": 10}}
+    risk = {"manual_trades": True, "order_pct": 10, "max_order_delay_s": 600}
+    settings |= {"strategy": {"rule": "external"}, "risk": risk}
     (file := tmp_path / "live.yaml").write_text(yaml.safe_dump(settings))
 
     def buy(instrument: str) -> None:

@@ -102,7 +102,13 @@ currency: USD
 cash: 100000
 instruments: [{id: S/USD@x, lot_size: 0.0001, tick_size: 0.01}]
 strategy: {rule: none}
-risk: {order_pct: 5, manual_trades: true, max_position_pct: 25, max_exposure_pct: 50, max_orders_per_day: 9}
+risk:
+  order_pct: 5
+  manual_trades: true
+  max_position_pct: 25
+  max_exposure_pct: 50
+  max_orders_per_day: 9
+  max_order_delay_s: 600
 breakers:
   {max_drawdown_pct: 20, max_daily_loss_pct: 2, flash_move_pct: 5, max_losing_streak: 8, max_rejected_orders_pct: 25}
 accounts:

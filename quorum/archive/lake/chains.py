@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
@@ -110,25 +110,37 @@ def read_settled(store: Store, topic: str, partition: int, faults: list[Fault]) 
 
     An archiver or a merge may be writing at the same time, so a reading that is inconsistent or outdated is repeated.
     """
+    return _settled(store, _Reader(store, topic, partition), faults)
+
+
+def read_together(store: Store, partitions: Iterable[tuple[str, int]], faults: list[Fault]) -> list[Partition]:
+    """Read several partitions as `read_settled` does, but list all of them first.
+
+    They then end at about the same moment, however long their manifests take to read.
+    """
+    readers = [_Reader(store, topic, partition) for topic, partition in partitions]
+    return [_settled(store, reader, faults) for reader in readers]
+
+
+def _settled(store: Store, reader: _Reader, faults: list[Fault]) -> Partition:
     readings = 0
-    while readings < READINGS:
-        found: list[Fault] = []
-        reader = _Reader(store, topic, partition, found)
+    while True:
         chain = reader.read()
-        if reader.is_outdated:
-            continue
-        if not found:
-            break
-        readings += 1
-    faults += found
-    return chain
+        if not reader.is_outdated:
+            readings += 1
+            if not reader.faults or readings == READINGS:
+                faults += reader.faults
+                return chain
+        reader = _Reader(store, chain.topic, chain.partition)
 
 
 class _Reader:
-    """Reads the chain of a partition and checks its consistency."""
+    """Reads the chain of a partition as it was when the reader was created, and checks its consistency."""
 
-    def __init__(self, store: Store, topic: str, partition: int, faults: list[Fault]) -> None:
-        self._store, self._faults = store, faults
+    def __init__(self, store: Store, topic: str, partition: int) -> None:
+        """List the chain, and get its plans and its head at once: every commit changes them, but no manifest."""
+        self._store = store
+        self.faults: list[Fault] = []
         self.is_outdated = False
         """Whether a listed plan has disappeared: it was carried out during this reading, which may have missed its
         result.
@@ -136,29 +148,30 @@ class _Reader:
         self._found = Partition(topic, partition)
         self._folder = chain_folder(topic, partition)
         self._merges = compactions_folder(topic, partition)
+        self._keys = [listed.key for listed in store.list(self._folder)]
+        self._plans = {key: store.get(key) for key in self._link_keys(".plan")}
+        self._head = store.get(f"{self._folder}head")
 
     def read(self) -> Partition:
-        keys = [listed.key for listed in self._store.list(self._folder)]
-        for key in keys:
+        for key in self._keys:
             self._check_name(key)
-        link_keys = [key for key in keys if not key.startswith(self._merges)]
-        # Every commit changes the plans and the head, so they are read before the manifests, which may take minutes.
-        plans = {key: self._store.get(key) for key in link_keys if key.endswith(".plan")}
-        head = self._store.get(f"{self._folder}head")
-        manifests = [key for key in link_keys if key.endswith(".json")]
+        manifests = self._link_keys(".json")
         for key, data in zip(manifests, get_all(self._store, manifests), strict=True):
             self._read_manifest(key, data or b"")
         for before, link in pairwise([None, *self._found.links]):
             self._check_link(before, link)  # type: ignore[arg-type]  # only the first is None
-        self._check_head(head, plans)
+        self._check_head()
         self._found.files = {
             file.name: (file, link.segment) for link in self._found.links for file in link.manifest.files
         }
-        self._check_merges([key for key in keys if key.startswith(self._merges)])
+        self._check_merges([key for key in self._keys if key.startswith(self._merges)])
         return self._found
 
+    def _link_keys(self, ending: str) -> list[str]:
+        return [key for key in self._keys if key.endswith(ending) and not key.startswith(self._merges)]
+
     def _add_fault(self, reason: str, segment: str = "") -> None:
-        self._faults.append(Fault(segment or self._found.name, reason))
+        self.faults.append(Fault(segment or self._found.name, reason))
 
     def _check_name(self, key: str) -> None:
         name = key.removeprefix(self._merges).removeprefix(self._folder)
@@ -196,12 +209,12 @@ class _Reader:
         elif manifest.previous != before.sha256:
             self._add_fault(f"its manifest was changed: {link.segment} refers to another one", before.segment)
 
-    def _check_head(self, data: bytes | None, plans: Mapping[str, bytes | None]) -> None:
+    def _check_head(self) -> None:
         """Check the newest segment against the head, which may lag by one segment only during a commit."""
         links = self._found.links
         starts = [link.manifest.first for link in links]
         is_committing = False
-        for key, plan in plans.items():
+        for key, plan in self._plans.items():
             first = int(key[-25:-5]) if key[-25:-5].isdecimal() else -1
             self.is_outdated |= plan is None
             self._decoded(key, plan or b"", Plan)
@@ -211,11 +224,11 @@ class _Reader:
                 self._found.planned.add(first)
             else:
                 self._add_fault(f"{key} plans a segment that does not follow the end of the chain")
-        head = None if data is None else self._decoded(f"{self._folder}head", data, Head)
+        head = None if self._head is None else self._decoded(f"{self._folder}head", self._head, Head)
         allowed = [_head_of(self._folder, links[-1:])]
         if is_committing:
             allowed.append(_head_of(self._folder, links[-2:-1]))
-        if data is not None and head is None:
+        if self._head is not None and head is None:
             return
         if head not in allowed and (links or head is not None):
             self._report_head_mismatch(head)

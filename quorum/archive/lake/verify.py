@@ -19,7 +19,7 @@ import msgspec
 import pyarrow as pa
 
 from quorum.archive.lake.chain_elements import File, Manifest
-from quorum.archive.lake.chains import Fault, Link, Partition, partitions_of, read_settled
+from quorum.archive.lake.chains import Fault, Link, Partition, partitions_of, read_settled, read_together
 from quorum.archive.lake.journal import TOPIC as JOURNAL
 from quorum.archive.lake.kafka_record import table_sha256s
 from quorum.archive.lake.layout import read_file
@@ -100,12 +100,13 @@ def verify_partitions(
         for name in _listed(store, [topic])
         if name.endswith(".parquet") and (not (found := _SEGMENT.search(name)) or partition in (None, int(found[1])))
     ]
-    chains = [
-        read_settled(store, topic, int(name), faults)
+    partitions = [
+        (topic, int(name))
         for topic, partition in wanted.items()
         for name in store.folders(f"manifests/{topic}/")
         if name.isdecimal() and partition in (None, int(name))
     ]
+    chains = read_together(store, partitions, faults)
     _check_listing(store, chains, stored, faults)
     with threads(THREADS) as pool:
         _check_files(store, chains, pool, progress, faults)

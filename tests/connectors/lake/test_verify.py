@@ -21,7 +21,7 @@ from quorum.archive.lake.chains import partitions_of, read_partition
 from quorum.archive.lake.columns import of_trades
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.layout import kind_of_file, read_file
-from quorum.archive.lake.verify import verify
+from quorum.archive.lake.verify import verify, verify_partitions
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
@@ -241,19 +241,37 @@ def test_verify_finds_no_faults_during_writes_and_compaction(tmp_path: Path) -> 
     assert verify(store, deep=True).segments == count
 
 
-def test_a_chain_that_grows_whenever_its_manifests_are_read_is_sound(tmp_path: Path) -> None:
-    """In a bucket, reading a few weeks of manifests takes longer than the minute between two segments."""
-    coming = segments("ticks", 9)
-    fill(FolderStore(tmp_path), "ticks", 0, [coming.pop(0), coming.pop(0)])
+class Growing(FolderStore):
+    """A lake with two segments per topic, and one more whenever a chain's manifests are read.
 
-    class Growing(FolderStore):
-        def get(self, key: str) -> bytes | None:
-            if key.endswith(f"{0:020d}.json"):
-                fill(FolderStore(tmp_path), "ticks", 0, [coming.pop(0)])
-            return super().get(key)
+    In a bucket, reading a few weeks of manifests takes longer than the minute between two segments.
+    """
 
-    report = verify(Growing(tmp_path))
+    def __init__(self, root: Path, *topics: str) -> None:
+        super().__init__(root)
+        self._plain, self._coming = FolderStore(root), {topic: segments(topic, 9) for topic in topics}
+        self._grow()
+        self._grow()
+
+    def get(self, key: str) -> bytes | None:
+        if key.endswith(f"{0:020d}.json"):
+            self._grow()
+        return super().get(key)
+
+    def _grow(self) -> None:
+        for topic, coming in self._coming.items():
+            fill(self._plain, topic, 0, [coming.pop(0)])
+
+
+def test_a_chain_that_grows_while_it_is_read_is_sound(tmp_path: Path) -> None:
+    report = verify(Growing(tmp_path, "ticks"))
     assert (report.faults, report.segments) == ([], 2)
+
+
+def test_the_topics_of_an_audit_end_at_the_same_moment(tmp_path: Path) -> None:
+    wanted = dict.fromkeys(("journal", "control"), 0)
+    chains, faults = verify_partitions(Growing(tmp_path, *wanted), wanted, lambda *_: None)
+    assert (faults, [len(chain.links) for chain in chains]) == ([], [2, 2])
 
 
 def test_verify_checks_only_the_requested_topics(lake: Path, tmp_path: Path) -> None:

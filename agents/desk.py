@@ -76,8 +76,8 @@ class Holding:
     lows: Peaks
     breaches: dict[str, float]
     """The breakers that trip at the end of this moment, each with its worst value."""
-    doubted_fills: list[float]
-    """The prices of this moment's fills that were far from the market. Its bar may yet explain them."""
+    doubted_fills: list[tuple[int, float]]
+    """The times and prices of fills that were far from the market. Their bar may yet explain them."""
     constraints: dict[str, Constraint]
     signal: Signal
     routed_to: int

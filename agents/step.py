@@ -220,6 +220,8 @@ def constrain(desk: Desk, holding: Holding) -> None:
         progress.give_up(desk, holding, -1, "long only")
     if holding.doubted_fills and (problem := faults.implausible_fill(holding)):
         board.halt(desk, holding.name, problem)
+    if holding.doubted_fills:
+        holding.quiet_from = inf  # the next price must be looked at
     if limit_s := desk.book.breakers.max_data_gap_s:
         markets.measure_silence(desk, holding, limit_s)
     if holding.breaches:

@@ -6,6 +6,7 @@ The checks return a description of the problem, or an empty string if there is n
 from __future__ import annotations
 
 from quorum.agents.breakers import board
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
@@ -56,23 +57,41 @@ def wrong_fill(holding: Holding, fill: OrderFilled, order: Order | None) -> str:
 
 
 def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
-    """Flag a fill for a later check if its price is far from the last two market prices and from its expected price."""
-    market, price = holding.market, float(fill.price)
-    if not _is_near(holding, price, market.price) and not any(
-        _is_near(holding, price, each) for each in (market.price_before, order.expected_price()) if each
-    ):
-        holding.doubted_fills.append(price)
+    """Flag a fill for a later check if its price is far from the latest market prices and from its expected price."""
+    price = float(fill.price)
+    known = holding.market.price_before, order.expected_price()
+    if _fits_last_row(holding, price) or any(_is_near(holding, price, each) for each in known if each):
+        return
+    is_at_next_open = fill.occurred_at == holding.market.priced_at  # where one bar opens as the last one closes
+    holding.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
 
 
 def implausible_fill(holding: Holding) -> str:
-    """Check the flagged fill prices against the newest market price. Return the problem, or an empty string.
+    """Check the flagged fill prices against the newest market data. Return the problem, or an empty string.
 
-    The check is delayed because a simulated fill arrives before the bar in which it happened.
+    A fill is reported before the bar in which it happened, so on bars it stays flagged until that bar has arrived.
     """
-    market, doubted, holding.doubted_fills = holding.market, holding.doubted_fills, []
+    market = holding.market
+    has_bars = market.row is not None and market.row[0] == BAR
     low, high = sorted((market.price, market.price_before or market.price))
-    wrong = [price for price in doubted if not (low <= price <= high or _is_near(holding, price, market.price))]
+    unexplained = [
+        (filled_at, price)
+        for filled_at, price in holding.doubted_fills
+        if not (low <= price <= high or _fits_last_row(holding, price))
+    ]
+
+    holding.doubted_fills = [(at, price) for at, price in unexplained if has_bars and at > market.priced_at]
+    wrong = [price for at, price in unexplained if (at, price) not in holding.doubted_fills]
     return f"an order filled at {wrong[0]:g} while the price was {market.price:g}" if wrong else ""
+
+
+def _fits_last_row(holding: Holding, price: float) -> bool:
+    """Return whether a price is near the last tick, or near any price between the last bar's low and high."""
+    row = holding.market.row
+    if row is None or row[0] != BAR:
+        return _is_near(holding, price, holding.market.price)
+    _, high, low, *_ = row[5]
+    return _is_near(holding, price, min(max(price, low), high))
 
 
 def _is_near(holding: Holding, price: float, recent: float) -> bool:

@@ -12,7 +12,7 @@ from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeR
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from tests.agents.answers import filled, rejected, wants
-from tests.agents.builders import BTC, ETH, clock, minutes_of, resume
+from tests.agents.builders import BTC, ETH, bar, clock, minutes_of, resume
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import enter, leave, order_scene, refuse_all
 
@@ -49,7 +49,8 @@ def fill_after_lost_stop(scene: Scene) -> Event:
 
 
 def price_from_nowhere(scene: Scene) -> Event:
-    return filled(enter(scene)["entry"], 1_000)
+    scene.send(filled(enter(scene)["entry"], 1_000))
+    return bar(2, 100.0)
 
 
 @pytest.mark.parametrize(

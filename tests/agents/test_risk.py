@@ -410,7 +410,7 @@ def test_a_fill_inside_a_bar_that_has_crashed_is_plausible(price: int, trips: bo
     scene = risk_scene()
     order = only(OrderRequested, scene.send(wants(1, "long")))
     scene.send(bar(2, 20.0))
-    answers = scene.send(filled(order, price, minutes=2))
+    answers = scene.send(filled(order, price, minutes=1.5))
     assert bool(all_of(BreakerTripped, answers)) is trips
 
 

@@ -93,8 +93,6 @@ class ChangeChecker(Checker):
         """Highest equity since each rule began to count, adjusted for deposits and withdrawals."""
         self._equities = book.cash, book.cash
         """Equity before and after the last event."""
-        self._outlier_seq = 0
-        """The journal entry at which the book has last been right to doubt a fill's price."""
         self._handlers |= {
             BookResumed: self._on_resumed,
             ConsensusFailed: self._on_failed,
@@ -168,13 +166,10 @@ class ChangeChecker(Checker):
     def _on_alert(self, event: AlertRaised) -> None:
         if "reconcile" in event.text or "still open" in event.text:
             self._report("false alert", event, event.key, event.text)
-        elif "an order filled at" in event.text:
-            low, high = sorted((self._last_fill[event.key][1], self.accounts.price[event.key]))
-            self._outlier_seq = event.seq if high > 2 * low else 0
 
     def _on_tripped(self, event: BreakerTripped) -> None:
         self._halt(event.rule, event)
-        if event.rule == "invariant" and event.seq != self._outlier_seq:
+        if event.rule == "invariant":
             self._report("false alert", event, event.key, "an invariant is said to be broken")
         high = self._highs.get(event.rule, ZERO)
         if high > 0 and 100 * (high - min(self._equities)) / high < Decimal(repr(event.limit)) / SLACK:

@@ -199,7 +199,8 @@ def _book_other(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
 
 def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejected | OrderExpired) -> None:
     """Record that an order has ended. If its quantity is still wanted, a new order is placed at the next decision."""
-    order = answers.record_end(desk, holding, event.order)
+    reason = event.reason if isinstance(event, OrderCanceled) else ""
+    order = answers.record_end(desk, holding, event.order, reason)
     if order is None:
         faults.report_stray_answer(desk, event, event.order)
         return
@@ -211,7 +212,6 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
     if not order.protects:
         desk.touch_waiting()
         if order.terms.role == "entry":
-            reason = event.reason if isinstance(event, OrderCanceled) else ""
             if text := faults.missed_entry(desk, holding, order, reason, has_expired=isinstance(event, OrderExpired)):
                 desk.alert("warning", f"{holding.name}: {text}", holding.name)
             progress.follow_end(desk, holding, order, reason)

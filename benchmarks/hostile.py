@@ -29,7 +29,7 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.verdicts import QuestionAsked
 from tests.simulation.accounts import Violation
 from tests.simulation.actions import with_actions
-from tests.simulation.breakers import ignored_actions, with_breakers
+from tests.simulation.breakers import ignored_actions, needless_halts, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import (
@@ -142,7 +142,8 @@ def check_seed(
 
 def all_violations(finished: Run) -> list[Violation]:
     """Return what any of the checks finds in a run."""
-    others = (found for check in (ignored_actions, wrong_fees, floods, false_alarms) for found in check(finished))
+    checks = ignored_actions, needless_halts, wrong_fees, floods, false_alarms
+    others = (found for check in checks for found in check(finished))
     return [*violations(finished.scenario.book, finished.events), *others]
 
 

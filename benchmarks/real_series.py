@@ -3,6 +3,7 @@
     python -m benchmarks.real_series [NAME ...]
 
 The rule is long with all equity while the close is above its mean of 50 bars, and trades at the next open at no cost.
+A purchase is cut to the cash there is.
 The loop shares no code with Quorum, and takes only cash and lot size from the book. The last column shows what whole
 lots changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
 
@@ -140,6 +141,8 @@ def plain_loop(bars: list[Bar], cash: float, lot: float) -> float:
         wanted = (held or wanted or cash / closes[now - 1] // lot * lot) if is_above else 0.0
         cash += held * bar.dividend
         if not bar.is_suspended:
+            if wanted and not held:  # no loan
+                wanted = min(wanted, cash / bar.open // lot * lot)
             cash, held = cash - (wanted - held) * bar.open, wanted
     return cash + held * closes[-1]
 

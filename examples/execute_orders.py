@@ -198,11 +198,14 @@ class Executor:
         stops = [o for o in self.open.values() if o.get("protects") == order["id"] and o["order_type"] == "stop"]
         if any(stop.get("trigger_price") and self.is_reached(stop, price) for stop in stops):
             return Decimal(0), "the price has passed its stop or target"
+        limits = [(Decimal(order["quantity"]), "")]
         if order.get("max_notional"):
             held = max(self.held(order), Decimal(0))  # from earlier entries
             room = Decimal(order["max_notional"]) / price // LOT * LOT - held
-            return max(room, Decimal(0)), "more would be worth more than max_notional"
-        return Decimal(order["quantity"]), ""
+            limits.append((max(room, Decimal(0)), "more would be worth more than max_notional"))
+        if order.get("max_cost"):
+            limits.append((Decimal(order["max_cost"]) / price // LOT * LOT, "the cash pays for no more"))
+        return min(limits)
 
     def expire(self) -> None:
         """Expire the orders whose time is up."""

@@ -19,6 +19,7 @@ from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import horizon, skip, skip_bars
 from quorum.agents.step import see, step, stopped
@@ -68,6 +69,7 @@ class Checkpoint(msgspec.Struct, frozen=True):
     strategy: bytes
     closed: list[tuple[str, Candle]]
     ticked_at: int
+    rows_ahead: int
 
 
 def retrieved(book: Book, request: PassagesRequested) -> Event:
@@ -101,6 +103,8 @@ class Engine:
         self._frames: Iterator[Frame] = iter(())
         self._ahead: list[Frame] = []
         """The frames that have been read early, because a moment goes on in them."""
+        self._rows_ahead = 0
+        """Number of rows of the present moment that the exchange has seen before the desk."""
         self._closed: list[tuple[Holding, Candle]] = []
         """The bars of the present moment, which the strategy has yet to see."""
         self._due = 0
@@ -166,6 +170,12 @@ class Engine:
         """Take turns between single bars and runs of bars that concern only the rule."""
         desk, runs = self.desk, BarRuns(self.desk, frame, lo, hi)
         while lo < hi and not self.stop:
+            if self._closed and frame.observed_at.item(lo) > desk.now:
+                self._answer(desk.now)
+            if self._may_need_open():
+                self._run_rows(frame, lo, lo + 1)
+                lo += 1
+                continue
             self._catch_up(frame.observed_at.item(lo))
             _, bars_at, below, above = self._watched.get(0) or self._watch(0)
             until = min(self._due, desk.due, bars_at) if rule.inputs.are_in_step and not self.stop else 0
@@ -183,8 +193,6 @@ class Engine:
 
     def _catch_up(self, observed_at: int) -> None:
         """Journal whatever comes before a row."""
-        if self._closed and observed_at > self.desk.now:
-            self._answer(self.desk.now)
         if observed_at >= self._due or observed_at > self.desk.due:
             self._run_until(observed_at, self._market_rank)
 
@@ -199,7 +207,9 @@ class Engine:
 
     def _skip(self, frame: Frame, lo: int) -> int:
         """Pass over the ticks that concern neither the desk nor the venue, and return the next row."""
-        if self._closed or self.stop or (hi := horizon(self.desk, frame, lo, self._due)) < lo + FEWEST_SKIPPED:
+        if self._closed or self._rows_ahead:
+            return lo
+        if self.stop or (hi := horizon(self.desk, frame, lo, self._due)) < lo + FEWEST_SKIPPED:
             return lo
         if (hi := self.exchange.next_touch(frame, lo, hi)) > lo:
             hi = skip(self.desk, frame, lo, hi)
@@ -224,12 +234,14 @@ class Engine:
                 break
             ticks_at, bars_at, below, above = watched.get(k) or self._watch(k)
             low, high = (values[2], values[1]) if kind == BAR else (values[0], values[kind == QUOTE])
-            if (occurred_at > bars_at if kind == BAR else occurred_at >= ticks_at) or low <= below or high >= above:
+            is_due = occurred_at > bars_at if kind == BAR else occurred_at >= ticks_at
+            if self._rows_ahead:
+                self._rows_ahead -= 1
+                lo = i + 1
+            elif is_due or low <= below or high >= above:
                 exchange.absorb(frame, lo, i)
                 lo = i + 1
-                self._push(exchange.on_row(frame, i))
-                while self._pending and self._pending[0] < (observed_at, self._market_rank):
-                    self._apply_pending()
+                self._match(frame, i, observed_at)
             self.rows += 1
             try:
                 for bar in see(desk, row):
@@ -238,11 +250,30 @@ class Engine:
                 raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error
         exchange.absorb(frame, lo, hi)
 
+    def _match(self, frame: Frame, row: int, now: int) -> None:
+        """Let the exchange match a row that is observed at `now`, and journal the reports that come before it."""
+        self._push(self.exchange.on_row(frame, row))
+
+        # Purchases wait for the moment's other bars. The desk must still learn of each fill before it sees its bar.
+        if self.exchange.holds_bars:
+            for later in self._rows_until(frame, row + 1, now):
+                self._push(self.exchange.on_row(*later))
+                self._rows_ahead += 1
+            self._push(self.exchange.release_bars(now))
+
+        while self._pending and self._pending[0] < (now, self._market_rank):
+            self._apply_pending()
+
     def _may_need_open(self) -> bool:
         desk = self.desk
+        if self._awaits_own_exit():
+            return self._sees_opens
         if len(desk.listed) > 1:
             return self._sees_opens and bool(desk.changed or desk.waiting or desk.scheduled or desk.has_voters)
         return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
+
+    def _awaits_own_exit(self) -> bool:
+        return any(awaits_own_exit(self.desk.holdings[name]) for name in self.desk.active)
 
     @property
     def _sees_opens(self) -> bool:
@@ -261,10 +292,15 @@ class Engine:
         if (until := opens_at + opening_ns(opens_at, closes_at) // 2) <= opens_at:
             return
         self._run_until(until, PAUSE_RANK)
-        if desk.scheduled or awaits_exits(desk):
-            for part in frame.cut(lo, len(frame)), *self._frames_until(frame, end):
-                for row in range(part.observed_at.searchsorted(end, "right")):
-                    self._push(self.exchange.on_open(part, row, desk.now, until))
+        if desk.scheduled or awaits_exits(desk) or self._awaits_own_exit():
+            self._push(self.exchange.on_opens(self._rows_until(frame, lo, end), desk.now, until))
+
+    def _rows_until(self, frame: Frame, lo: int, at: int) -> Iterator[tuple[Frame, int]]:
+        """Yield the rows from `lo` on that are observed by some time, also those in the next frames."""
+        for part in frame, *self._frames_until(frame, at):
+            first = lo if part is frame else 0
+            for row in range(first, part.observed_at.searchsorted(at, "right")):
+                yield part, row
 
     def _frames_until(self, frame: Frame, at: int) -> list[Frame]:
         """Return the frames after the present one that may have rows which are observed by some time."""
@@ -405,6 +441,7 @@ class Engine:
             strategy=self.strategy.snapshot(),
             closed=[(holding.name, bar) for holding, bar in self._closed],
             ticked_at=self._ticked_at,
+            rows_ahead=self._rows_ahead,
         )
         return msgspec.msgpack.encode(saved)
 
@@ -425,6 +462,7 @@ class Engine:
             saved.rows,
             saved.inputs,
         )
+        self._rows_ahead = saved.rows_ahead
         self._push(())
 
 

@@ -74,10 +74,17 @@ class Exchange(Protocol):
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the resulting order events."""
 
-    def on_open(self, frame: Frame, row: int, now: int, until: int) -> list[Event]:
-        """Fill market orders at the open of the bar in `row`, before it has closed, and return the events.
+    @property
+    def holds_bars(self) -> bool:
+        """Whether purchases wait for the bars of other instruments, whose sales may pay for them."""
 
-        Nothing happens if the bar opens after `until`. Times are in ns.
+    def release_bars(self, now: int) -> list[Event]:
+        """Stop waiting for other instruments' bars, and return the order events of the bars that were held."""
+
+    def on_opens(self, rows: Iterable[tuple[Frame, int]], now: int, until: int) -> list[Event]:
+        """Fill market orders at the opens of simultaneous bars, before they have closed, and return the events.
+
+        A bar that opens after `until` is left out. Times are in ns.
         """
 
     def on_funding(self, rate: FundingSettled) -> list[Event]:

@@ -46,6 +46,11 @@ def unix_time(text: str) -> int | None:
         return None
 
 
+def utc_minute(ns: int) -> str:
+    """Return a time in ns as text such as `2024-03-15 13:30 UTC`."""
+    return f"{datetime.fromtimestamp(ns // NS_PER_S, zone_of('UTC')):%Y-%m-%d %H:%M} UTC"
+
+
 def day_of(date: str) -> int:
     """Return a valid date, such as `2024-03-15`, in days since 1970."""
     return (unix_time(date) or 0) // DAY_S

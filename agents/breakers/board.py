@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import auctions
 from quorum.agents.goals.progress import size_again
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.state.trading import Constraint
@@ -131,6 +132,8 @@ def reset(desk: Desk, name: str, holding: Holding | None, reason: str) -> None:
     action = (holding or desk.breakers).constraints.pop(name).action
     if name == "drawdown":  # a flat book would never get back within the limit
         desk.breakers.peak = desk.breakers.equity
+    for each in holding.listings if holding else desk.listed:
+        auctions.schedule_again(desk, each)
     desk.emit(BreakerReset, _touch(desk, holding), desk.cause, rule=name, reason=reason, action=action)
 
 
@@ -144,11 +147,17 @@ def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
             desk.book.breakers.limit(name) or inf
         ):
             _open(desk, name, holding, *constraint.last_breach)
-        elif constraint.action == "close" and (holding.name in desk.active if holding else desk.active):
+        elif constraint.action == "close" and _is_closing(desk, holding):
             until = desk.now + desk.book.breakers.cooldown_min * NS_PER_MIN
             _open(desk, name, holding, until, reason="a position is still closing")
         else:
             reset(desk, name, holding, "new_day" if desk.book.breakers.reset(name) == "day_end" else "cooldown")
+
+
+def _is_closing(desk: Desk, holding: Holding | None) -> bool:
+    """Return whether an instrument, or any of the book's, still has a position or an entry that may fill."""
+    covered = [holding] if holding else [desk.holdings[name] for name in desk.active]
+    return any(each.reach(1) or each.reach(-1) for each in covered)
 
 
 def suspend(desk: Desk, holding: Holding) -> None:

@@ -173,7 +173,7 @@ def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) 
     auction = request.auction if state.now < request.place_from else None
     unit = _unit(inst, order, price, AUCTION_MARGIN if auction else MARGIN)
     held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
-    cash = _spendable(state, inst, order.left, unit)
+    cash = min(_spendable(state, inst, order.left, unit), _max_cost(inst, order))
     room = min(cash / unit, UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
     quantity = floor_to_step(room, inst.market.lot_size) if room < order.left else order.left
     power = buying_power.available(state, request.side)
@@ -222,9 +222,16 @@ def _auction_limit(
     if order.request.side == "sell":
         return None
     position = min(order.request.max_notional or UNLIMITED, state.account.max_position_notional)
-    cost = min(state.account.max_order_notional, buying_power.available(state, "buy"))
+    cost = min(state.account.max_order_notional, buying_power.available(state, "buy"), _max_cost(inst, order))
     unit = min(position / (held + quantity), cost / quantity)
     return floor_to_step(min(unit / inst.market.multiplier, price * AUCTION_BAND), inst.market.tick_size)
+
+
+def _max_cost(inst: InstrumentState, order: Order) -> Decimal:
+    """Return what the book lets a purchase cost before its fee. It is infinite if the book may borrow."""
+    if order.request.max_cost is None:
+        return UNLIMITED
+    return order.request.max_cost / (1 + (inst.market.taker_bps or ZERO) / 10_000)
 
 
 def _spendable(state: State, inst: InstrumentState, quantity: Decimal, unit: Decimal) -> Decimal:

@@ -13,8 +13,8 @@ from msgspec.structs import asdict, replace
 from quorum.agents.common.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import missed
-from quorum.agents.goals.sizer import is_too_small, kept, size_entries, whole_lots
-from quorum.agents.state.trading import Author, Goal, SizedLeg, Statement
+from quorum.agents.goals.sizer import is_too_small, kept, present_size, size_entries, whole_lots
+from quorum.agents.state.trading import Author, Goal, Reason, SizedLeg, Statement
 from quorum.schemas.events.targets import Leg, Levels, Target
 from quorum.schemas.fields import MIN_PRICE
 
@@ -39,15 +39,20 @@ def contradiction(legs: tuple[Leg, ...]) -> str:
     return _wrong_together(legs) if len(legs) > 1 else ""
 
 
+def is_exit(leg: Leg) -> bool:
+    """Return whether a leg closes the whole position at once, at the market."""
+    return not (leg.size or leg.waits)
+
+
 def _wrong_together(legs: tuple[Leg, ...]) -> str:
     if any(leg.at for leg in legs):
         return "two positions for one time; give each its own `at`" if len({x.at for x in legs}) < len(legs) else ""
     now, sizes = [leg for leg in legs if not (leg.limit or leg.trigger)], [leg.size for leg in legs]
     if len(now) > 1:
         return "two positions to hold now; give all but one a `limit` or a `trigger`"
-    if now and not now[0].size:
-        return "FLAT beside other orders; give it a `limit`, or return it alone"
-    if min(sizes) < 0.0 < max(sizes) and not all(leg.trigger for leg in legs):
+    if now and not now[0].size and sizes.count(0.0) > 1:
+        return "FLAT both at the market and at a `limit`; keep one, or give the entry a `take_profit`"
+    if min(sizes) < 0.0 < max(sizes) and not all(leg.trigger or is_exit(leg) for leg in legs):
         return "orders on both sides, which only stop entries can be; give each a `trigger`"
     is_repeated = len(set(sizes)) < len(sizes)
     return "one position twice; each names all that is held at its price, as in 0.25, 0.5" if is_repeated else ""
@@ -83,8 +88,9 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
     target, resting, side = stated.target, [], _side_of(holding, stated.target.legs)
     if desk.began_at and side != holding.goal.side and author != "operator":
         missed.report_unreached(desk, holding, "the signal has ended first")
-    old = _begin_goal(holding, Goal(target, stated.cause, stated.unit, side, author=author))
-    holding.goal.timing = stated.timing
+    reason = Reason(target.reason, stated.stated_at, stated.cause if author == "vote" else stated.vote)
+    goal = Goal(target, stated.cause, stated.unit, side, author=author, timing=stated.timing, reason=reason)
+    old = _begin_goal(desk, holding, goal, equity)
     for leg in target.legs:
         if leg.limit or leg.trigger:
             resting.append(leg)
@@ -92,7 +98,7 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
             _hold_weight(desk, holding, leg, abs(leg.size) * stated.scale, equity, stated.tolerance_pct)
             _keep_entering(holding, old.now)
         elif leg.size:
-            _hold_fraction(desk, holding, target, leg, old)
+            _hold_fraction(desk, holding, leg, old, equity)
     if len(resting) == len(target.legs):
         _go_on_reducing(holding, old)
     if resting:
@@ -105,15 +111,19 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
     desk.touch(holding)
 
 
-def _begin_goal(holding: Holding, goal: Goal) -> Goal:
+def _begin_goal(desk: Desk, holding: Holding, goal: Goal, equity: Decimal) -> Goal:
     """Put a goal without legs in place, which keeps the position and the levels of its side. Return the old goal."""
     old, holding.goal, trade = holding.goal, goal, holding.trade
     if goal.side == old.side:
         goal.levels, goal.new_levels = old.levels, old.new_levels
+    if trade and old.side == trade.side != goal.side and not trade.ended_by:
+        trade.left_for = goal.reason
     if trade and trade.side != goal.side and not holding.position.quantity:  # it is between two futures contracts
         holding.trade = None
     if trade and (old.unit, goal.unit) == ("weight", "fraction"):  # what is held counts as a full position
         trade.size = 1.0
+    if trade and goal.full_quantity != old.full_quantity:  # its sizes count other units than the old goal's
+        trade.size = present_size(desk, holding, equity) or trade.size
     goal.most, goal.timed_side = kept(holding, goal.side)[1], goal.side
     return old
 
@@ -149,18 +159,28 @@ def state_levels(goal: Goal, levels: Levels | None) -> None:
 # The leg without a price
 
 
-def _hold_fraction(desk: Desk, holding: Holding, target: Target, leg: Leg, old: Goal) -> None:
-    goal, wanted = holding.goal, abs(leg.size)
-    size, quantity = kept(holding, goal.side)
-    before = old.target.legs if old.target and old.side == goal.side else ()
-    if before and _orders(holding, before) == _orders(holding, target.legs):
+def _hold_fraction(desk: Desk, holding: Holding, leg: Leg, old: Goal, equity: Decimal) -> None:
+    goal = holding.goal
+    wanted = abs(leg.size)
+    legs = goal.target.legs if goal.target else ()
+    is_comparable = old.side == goal.side and old.full_quantity == goal.full_quantity
+    before = old.target.legs if old.target and is_comparable else ()
+    if before and _orders(holding, before) == _orders(holding, legs):
         # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
         goal.now, goal.most = old.now, old.most
-        state_levels(goal, _changes(before[target.legs.index(leg)].levels, leg.levels))
+        state_levels(goal, _changes(before[legs.index(leg)].levels, leg.levels))
         return
     state_levels(goal, leg.levels)
+
+    # A changed size is that share of the present equity, whatever the position was bought for.
     least_change = max(SAME, (desk.book.exits.min_resize_pct or 0.0) / 100 - SAME)
-    if old.now and old.now.side == goal.side and abs(old.now.size - wanted) < SAME and size < wanted + SAME:
+    is_repeated = is_comparable and old.now is not None and abs(old.now.size - wanted) < SAME
+    size, quantity = kept(holding, goal.side)
+    if holding.trade and quantity and not is_repeated and abs(wanted - size) >= least_change:
+        size = present_size(desk, holding, equity)
+        holding.trade.size = size if abs(wanted - size) >= least_change else wanted
+
+    if old.now and is_repeated and size < wanted + SAME:
         goal.now = old.now
         goal.most = min(goal.most, old.most) if holding.trade and holding.trade.managed else goal.most
     elif quantity and wanted < size + least_change:
@@ -294,9 +314,10 @@ def _keep_approved(holding: Holding, old: Goal) -> None:
     approved = {(leg.side, leg.size, leg.limit, leg.trigger): leg for leg in old.adds if leg.is_firm}
     for leg in holding.goal.adds:
         before = approved.get((leg.side, leg.size, leg.limit, leg.trigger))
-        if before and before.levels == leg.levels:
+        if before and before.levels == leg.levels and old.full_quantity == holding.goal.full_quantity:
             leg.quantity, leg.is_firm, leg.price = before.quantity, True, before.price
             leg.stop, leg.take_profit = before.stop, before.take_profit
+            leg.vote_factor = before.vote_factor
 
 
 def size_trims(holding: Holding) -> None:

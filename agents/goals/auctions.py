@@ -40,13 +40,48 @@ def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | Non
         return replace(later[0], timing=before.timing)
     _set(desk, holding, later)
     desk.touch(holding)
+    if before:
+        before.is_superseded = _wants_less(later[0], before)
     rest = tuple(leg for leg in legs if not leg.at)
     has_resting_legs = holding.goal.adds or holding.goal.trims
     return replace(stated, target=replace(stated.target, legs=rest)) if rest or has_resting_legs else None
 
 
+def _wants_less(scheduled: Statement, before: Statement) -> bool:
+    """Return whether a target that waits for its auction wants less than an earlier one did on its side."""
+    if scheduled.target.full_quantity != before.target.full_quantity:
+        return True  # their sizes cannot be compared, and waiting is safe
+    largest = max((abs(leg.size) for leg in before.target.legs), default=0.0)
+    return before.side * size_of(scheduled) * scheduled.scale < largest * before.scale
+
+
+def schedule_again(desk: Desk, holding: Holding) -> None:
+    """Let an entry that a halt has kept from its auction wait for the next one, if the book trades only at those."""
+    goal = holding.goal
+    stated = holding.lead.signal.stated
+    auction = desk.book.execution.at
+    if auction not in ("open", "close") or goal.author != "strategy" or holding.lead.name in desk.scheduled:
+        return
+    has_missed = goal.timing is not None and goal.timing.at < desk.now
+    is_missing = goal.now is not None and goal.now.quantity > holding.reach(goal.side)
+    if stated and stated.target.legs and has_missed and is_missing:
+        _set(desk, holding, [replace(stated, timing=_next(desk, holding, auction), is_superseded=False)])
+        stated.is_superseded = True
+
+
+def is_superseded(holding: Holding) -> bool:
+    """Return whether the present goal only keeps its position until a target that waits for its auction takes over.
+
+    If a halt has closed that position or held it back, it is not entered meanwhile.
+    """
+    stated = holding.lead.signal.stated
+    is_rolling = holding.trade is not None and holding.trade.rolled is not None
+    return stated is not None and stated.is_superseded and holding.goal.author == "strategy" and not is_rolling
+
+
 def _changes_only_levels(before: Statement, stated: Statement) -> bool:
     is_same = [(leg.size, leg.waits) for leg in before.target.legs] == [(size_of(stated), False)]
+    is_same &= before.target.full_quantity == stated.target.full_quantity
     return is_same and not before.is_spent and stated.unit == before.unit == "fraction"
 
 

@@ -16,7 +16,7 @@ from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, missed, votes
-from quorum.agents.goals.adoption import adopt, contradiction, with_levels_of
+from quorum.agents.goals.adoption import adopt, contradiction, is_exit, with_levels_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept, largest_size
@@ -65,8 +65,8 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
     if problem := contradiction(target.legs):
         return f"{name} has {problem}"
     for leg in target.legs:
-        if unit == "weight" and (leg.limit or leg.trigger):
-            return f"the weight of {name} has a price; weights trade at the market"
+        if unit == "weight" and (leg.limit or leg.trigger or target.full_quantity):
+            return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
         if leg.at and desk.book.execution.rests:
             return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
         if not abs(leg.size) <= (most := largest_size(desk.limits) if unit == "fraction" else MAX_WEIGHT):
@@ -81,6 +81,7 @@ def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decim
     for target in event.targets:
         holding = desk.holdings[target.instrument].trading
         stated = Statement(_unless_overtaken(desk, holding, event, target), event.id, event.unit, scale)
+        stated.stated_at = desk.now
         stated.tolerance_pct, answers.bar_ends[target.instrument] = event.tolerance_pct or 0.0, event.bar_end
         if event.saw or holding.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
             state(desk, holding, stated, equity)
@@ -141,6 +142,14 @@ def follow_schedule(desk: Desk, holding: Holding) -> None:
 
 def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
     """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
+    # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
+    exits = tuple(filter(is_exit, stated.target.legs))
+    others = tuple(leg for leg in stated.target.legs if not is_exit(leg))
+    if exits and others:
+        if holding.trade or holding.goal.now:
+            _follow(desk, holding, replace(stated, target=replace(stated.target, legs=exits)), equity)
+        stated.target = replace(stated.target, legs=others)
+
     signal, name = holding.lead.signal, holding.lead.name
     size = next((leg.size for leg in stated.target.legs if not leg.reduces), None)
     if size is None:
@@ -169,8 +178,12 @@ def withdraw_entries(desk: Desk, holding: Holding) -> None:
 def return_to_strategy(desk: Desk, holding: Holding) -> None:
     """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
     stated = holding.lead.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)
-    if stated.is_spent:
-        stated = replace(stated, target=replace(stated.target, legs=(Leg(size=0.0),)))
+    if stated.is_spent:  # its own reason is about the position that has ended
+        flat = replace(stated.target, legs=(Leg(size=0.0),), reason="the strategy wants flat")
+        stated = replace(stated, target=flat, stated_at=desk.now)
+    if holding.goal.author == "vote":
+        reason = "; ".join(filter(None, ("the vote no longer overrides the strategy", stated.target.reason)))
+        stated = replace(stated, target=replace(stated.target, reason=reason[:MAX_NOTE_CHARS]))
     adopt(desk, holding, stated, max(desk.equity(), ZERO))
 
 
@@ -220,14 +233,18 @@ def follow_vote(desk: Desk, holding: Holding) -> None:
     if vote and overrules(desk, holding):
         if not (signal.is_vote_followed and holding.goal.author == "vote"):
             size = float(max(SIDES[vote.action], -holding.is_shortable))
-            stated = Statement(Target(instrument=holding.name, legs=(Leg(size=size),)), vote.id)
+            target = Target(instrument=holding.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
+            stated = Statement(target, vote.id, stated_at=vote.observed_at)
             adopt(desk, holding, stated, max(desk.equity(), ZERO), "vote")
             signal.is_vote_followed = True
         if desk.book.strategy.rule != "none":
             desk.wake(signal.vote_ends_at, holding)
     elif holding.goal.author == "vote" and desk.book.strategy.rule != "none":
         return_to_strategy(desk, holding)
-    if (trade := holding.trade) and not trade.ended_by and votes.closes(desk, holding, trade.side):
+    trade = holding.trade
+    if vote and trade and not trade.ended_by and votes.closes(desk, holding, trade.side):
+        if holding.goal.side == trade.side:  # otherwise the strategy has left it first
+            trade.left_for = votes.reason_of(vote)
         trade.ended_by, trade.rolled = "target", None
         holding.trade = trade if holding.position.quantity else None
 
@@ -260,7 +277,7 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
             answers = ", ".join(f"{model} {100 * each.get(name, 0.0):.4g} %" for model, each in said.items())
             reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason[:MAX_NOTE_CHARS])
-            state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id), equity)
+            state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id, stated_at=desk.now), equity)
         elif weight and (leg := holding.goal.now) and leg.is_firm and not holding.goal.request:
             leg.size = abs(weight * scale)  # in case its rest has to be sized again
             if stated := holding.signal.stated:

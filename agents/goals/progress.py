@@ -20,7 +20,7 @@ from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.state.trading import Ending, Lot, Managed, Order, SizedLeg, Terms, Trade, Why
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.schemas.events.execution import AT_LIMIT, DECLINED, NO_ROOM, PASSED, OrderFilled
+from quorum.schemas.events.execution import CUT_SHORT, DECLINED, PASSED, OrderFilled
 from quorum.schemas.events.targets import Levels
 
 _IN_WORDS: dict[Why, str] = {
@@ -166,9 +166,10 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
         if leg is None or not terms.is_entry(leg.side, leg.limit, leg.trigger):
             continue
         held = holding.held(leg.side)
-        if reason in (AT_LIMIT, NO_ROOM) and trade and held and (leg.is_firm or not entry.has_filled):
+        if reason in CUT_SHORT and trade and held and (leg.is_firm or not entry.has_filled):
             settle_for(holding, leg, min(leg.quantity, held))
-            trade.size, goal.adds = max(trade.size, leg.size), [each for each in goal.adds if each is not leg]
+            trade.size = leg.size if leg is goal.now and not leg.extra else max(trade.size, leg.size)
+            goal.adds = [each for each in goal.adds if each is not leg]
         elif has_passed and leg is goal.now and not holding.reach(leg.side):
             drop_leg(desk, holding, leg, "passed")
         elif reason.startswith(DECLINED) and not entry.is_canceling:
@@ -368,6 +369,9 @@ def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: De
     """Count an increase towards the legs above the earlier position, and drop the resting ones that it completes."""
     goal, held = holding.goal, holding.held(trade.side)
     for leg in legs:
+        if not (leg.has_filled or leg.extra) and leg.size > trade.size:
+            added = 1.0 - trade.size / leg.size
+            trade.vote_factor += added * (leg.vote_factor - trade.vote_factor)
         leg.has_filled = True
         if leg is not goal.now:
             state_levels(goal, leg.levels)

@@ -100,7 +100,8 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
 
     def target(old: Target) -> Target:
         legs = (replace(x, limit=moved(x.limit), trigger=moved(x.trigger), levels=levels(x.levels)) for x in old.legs)
-        return replace(old, legs=tuple(legs))
+        full = old.full_quantity and float(quantity(exact(old.full_quantity)))
+        return replace(old, legs=tuple(legs), full_quantity=full or old.full_quantity)
 
     goal, trade = holding.goal, holding.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again

@@ -1,7 +1,8 @@
 """Turns the sizes of a goal's entries into quantities. docs/reference/risk.md has the formulas.
 
-Only the increase is sized, at the price at which it will trade. What is already held counts as the size that it was
-bought for, so a change of price alone never causes a trade.
+Only the increase is sized, at the price at which it will trade. When the strategy asks for another size at the market,
+what is already held counts at its present value. Otherwise it counts as the size that it was bought for, so a change of
+price alone never causes a trade, and each step of a ladder trades its difference from the step below.
 """
 
 from __future__ import annotations
@@ -68,6 +69,28 @@ def kept(holding: Holding, side: int) -> tuple[float, Decimal]:
     return trade.size, trade.rolled[0] if trade.rolled else holding.held(side)
 
 
+def present_size(desk: Desk, holding: Holding, equity: Decimal) -> float:
+    """Return the position on the goal's side as a multiple of a full position, at the last price and this equity.
+
+    Half a position that has doubled while the cash stood still is 0.667. The size that it was bought for is returned if
+    a full position follows from the distance to a stop and not from prices, or if it cannot be computed now.
+    """
+    size, quantity = kept(holding, holding.goal.side)
+    trade = holding.trade
+    if not (trade and quantity):
+        return size
+    if stated := holding.goal.full_quantity or desk.limits.order_quantity:
+        return float(quantity / stated)
+
+    unit = desk.unit(holding, exact(holding.market.price))
+    if desk.limits.sizing == "risk_per_trade" or trade.rolled or unit <= ZERO:
+        return size
+    full = _full_position(desk, holding, SizedLeg(trade.side, size), unit, equity)
+    if isinstance(full, Denial) or not (full and trade.vote_factor):
+        return size
+    return float(quantity / full) / trade.vote_factor
+
+
 def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None:
     """Compute the quantities of entries that are not yet approved, at current prices. Return a denial if that fails."""
     goal, price, denial = holding.goal, exact(holding.market.price), None
@@ -77,6 +100,8 @@ def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None
         set_own_levels(desk, holding, leg, price)
         rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
         if not leg.is_firm:
+            if leg is goal.now and goal.unit == "fraction" and not leg.extra:  # prices may have moved while it waited
+                size = present_size(desk, holding, equity)
             found = _quantity(desk, holding, leg, size, quantity, price, equity)
             if isinstance(found, Decimal):
                 held = kept(holding, leg.side)[1]
@@ -104,7 +129,18 @@ def _quantity(
         return _too_few_bars(holding, desk.book.features.atr)
     if holding.goal.unit == "weight":
         return max(quantity, whole_lots(holding, exact(leg.size) * equity / unit))
-    part, leg.clamps = leg.extra or max(leg.size - size, 0.0), ()
+    if (stated := holding.goal.full_quantity) and not leg.extra:
+        return max(quantity, _within_stated_size(desk, holding, leg, exact(leg.size) * stated, unit, equity))
+    return _increased(desk, holding, leg, size, quantity, unit, equity)
+
+
+def _increased(
+    desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, unit: Decimal, equity: Decimal
+) -> Decimal | Denial:
+    """Return a position of this size and quantity with the part of a full position that it lacks to reach a leg."""
+    part = leg.extra or max(leg.size - size, 0.0)
+    leg.clamps = ()
+    leg.vote_factor = 1.0
     full = desk.limits.order_quantity or _full_position(desk, holding, leg, unit, equity)
     if not isinstance(full, Decimal):
         return full
@@ -115,7 +151,29 @@ def _quantity(
     for name, value, factor in _scalings(desk, holding, leg.side, part):
         leg.clamps += (_clamp(name, value, full * unit, full * unit * exact(factor)),)
         full *= exact(factor)
+        if name != "fraction":
+            leg.vote_factor *= factor
     return quantity + full if leg.at_most is None else min(quantity + full, leg.at_most)
+
+
+def _within_stated_size(
+    desk: Desk, holding: Holding, leg: SizedLeg, asked: Decimal, unit: Decimal, equity: Decimal
+) -> Decimal:
+    """Return the quantity that a strategy has asked for in whole lots, but no more than a size that the book states."""
+    limits = desk.limits
+    leg.clamps = ()
+    if largest_size(limits) > 1:
+        return whole_lots(holding, asked)
+
+    if limits.order_quantity:
+        most = limits.order_quantity
+        clamp = _clamp("order_quantity", float(most), asked * unit, most * unit)
+    else:
+        most = equity * exact(desk.order_pct()) / 100 / unit
+        clamp = _clamp("order_pct", desk.order_pct(), asked * unit, most * unit)
+    if whole_lots(holding, asked) > most:
+        leg.clamps = (clamp,)
+    return whole_lots(holding, min(asked, most))
 
 
 def _scalings(desk: Desk, holding: Holding, side: int, part: float) -> Iterator[tuple[str, float, float]]:

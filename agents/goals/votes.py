@@ -14,6 +14,7 @@ from itertools import chain
 from quorum.agents.common.bars import grace_ns
 from quorum.agents.common.money import ZERO, exact
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Reason
 from quorum.agents.state.voting import OpenQuestion
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import ConsensusReached
@@ -25,6 +26,12 @@ def vote_on(desk: Desk, holding: Holding) -> ConsensusReached | None:
     """Return the models' latest consensus on an instrument; None if there is none, or if it has expired."""
     signal = holding.lead.signal
     return signal.vote if desk.now < signal.vote_ends_at else None
+
+
+def reason_of(vote: ConsensusReached) -> Reason:
+    """Return a vote as the reason for a trade."""
+    text = f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f})"
+    return Reason(text, vote.observed_at, vote.id)
 
 
 def backing(desk: Desk, holding: Holding, side: int) -> ConsensusReached | None:

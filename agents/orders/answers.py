@@ -13,7 +13,7 @@ from quorum.agents.goals.restating import split_trigger
 from quorum.agents.state.trading import Backoff, Lot, Order, Refused, Trigger
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import NO_CASH, OrderFilled
 
 MAX_ENDED = 32
 """Number of an instrument's ended orders that are remembered. A fill of an older one halts the book."""
@@ -34,7 +34,7 @@ def record_acceptance(desk: Desk, holding: Holding, id: str) -> None:
             desk.touch(holding)
 
 
-def record_end(desk: Desk, holding: Holding, id: str) -> Order | None:
+def record_end(desk: Desk, holding: Holding, id: str, reason: str) -> Order | None:
     """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before.
 
     If the book did not ask for that, the order is retried: first at once, and then with a wait that doubles each time.
@@ -50,7 +50,8 @@ def record_end(desk: Desk, holding: Holding, id: str) -> Order | None:
         del orders.ended[next(iter(orders.ended))]
     is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
     is_priced_again = order.is_post_only and not order.terms.limit  # in the next interval of its schedule
-    if not (is_asked_for or is_priced_again) and is_needed(holding, order):
+    is_complete = reason == NO_CASH and holding.held(order.terms.side)  # its rest is not retried
+    if not (is_asked_for or is_priced_again or is_complete) and is_needed(holding, order):
         kind: Refused = "move" if holding.orders.has_sibling(order) else order.terms.role
         last, now = orders.backoffs.get(kind), desk.now
         if last is None or order.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:

@@ -162,6 +162,12 @@ def _has_fitting_size(holding: Holding, order: Order, entry: Missing) -> bool:
     return order.open <= entry.quantity
 
 
+def awaits_own_exit(holding: Holding) -> bool:
+    """Return whether an entry waits for the close of a position on its own side, which the strategy has left."""
+    trade = holding.trade
+    return trade is not None and trade.ended_by == "target" and any(x.side == trade.side for x in holding.goal.adds)
+
+
 def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
     """Cancel the entry orders that are no longer wanted or allowed, and return the entries to send to the risk checks.
 
@@ -183,7 +189,7 @@ def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
         if order.is_canceling:
             missing = []
     is_refused = orders.backoffs and any(is_backing_off(desk, holding, role) for role in ("entry", "exit", "stop"))
-    if is_refused:
+    if is_refused or auctions.is_superseded(holding):
         return []
     return [entry for entry in missing if _has_vote(desk, holding, entry)] if desk.has_voters else missing
 

@@ -31,6 +31,7 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         limit_price=limit,
         trigger_price=approval.trigger_price,
         max_notional=approval.max_notional,
+        max_cost=approval.max_cost,
         place_from=auctions.place_from(desk, holding),
         auction=_auction(desk, holding),
         on_news=_may_know_more(desk, holding),

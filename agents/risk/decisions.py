@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from decimal import Decimal
+from decimal import ROUND_UP, Decimal
 from math import inf
 
 from msgspec.structs import asdict, replace
@@ -16,42 +16,62 @@ from quorum.agents.goals import auctions, styles, votes
 from quorum.agents.goals.progress import drop_leg, is_tried_once
 from quorum.agents.memory import trades
 from quorum.agents.risk.checks import collar_price, failures
-from quorum.agents.state.trading import Missing, Terms, Trigger, Wait
+from quorum.agents.state.trading import Missing, Reason, Terms, Trigger, Wait
 from quorum.agents.timetable import flat_span
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import ExitKind
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS
+from quorum.schemas.zones import utc_minute
 
 _NO_LEVEL = Trigger()
 
 
-def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[str, ExitKind | None]:
-    goal, trade, reason = holding.goal, holding.trade, _reason(desk, holding)
+def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[Reason, ExitKind | None]:
+    """Return what has caused an exit, and its kind. A vote that did not cause it is left out."""
+    goal, trade = holding.goal, holding.trade
     ended_by, managed = (trade.ended_by, trade.managed) if trade else (None, None)
     is_partial = goal.side == -terms.side and goal.most and not ended_by
     if constraint := desk.constrained(holding, "close") or (ended_by == "long only" and "not shortable"):
-        return f"the position must be closed: {constraint}", None
+        return Reason(f"the position must be closed: {constraint}"), None
     if terms.limit:
-        return reason, "limit_exit"
+        return goal.reason, "limit_exit"
     if managed and managed.exit_kind and (is_partial or ended_by == "exit"):
-        return managed.reason, managed.exit_kind
+        return Reason(managed.reason), managed.exit_kind
     if ended_by == "time limit":
-        return "its time is up", "time_exit"
+        return Reason("its time is up"), "time_exit"
     if ended_by not in (None, "target"):
-        return "the rest of its position was stopped or closed", "early_exit"
+        return Reason("the rest of its position was stopped or closed"), "early_exit"
     kind: ExitKind = "rebalance" if goal.unit == "weight" else "scale_out"
-    return reason or "no target wants the position", kind if is_partial else None
+
+    # The goal may have changed again since the position was left.
+    reason = goal.reason
+    if trade and trade.left_for and not (is_partial or goal.request):
+        reason = trade.left_for
+    if not reason.text:
+        reason = Reason("a smaller position is wanted" if is_partial else "no target wants the position")
+    return reason, kind if is_partial else None
 
 
-def _reason(desk: Desk, holding: Holding) -> str:
-    """Describe the vote and the target in words."""
-    goal, vote = holding.goal, votes.vote_on(desk, holding)
-    reason = goal.target.reason if goal.target else ""
-    if vote is None or goal.request:
-        return reason
-    said = f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f})"
-    return f"{said}; {reason}"[:MAX_NOTE_CHARS] if reason else said
+def _why_entry(desk: Desk, holding: Holding) -> str:
+    """Return the target and the vote behind an entry in words. The one that has set the entry off comes first."""
+    goal = holding.goal
+    vote = votes.vote_on(desk, holding)
+    if vote is None or goal.request or goal.author == "vote":
+        return _dated(holding, goal.reason)
+
+    reasons = [goal.reason, votes.reason_of(vote)]
+    if desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at:
+        reasons.reverse()
+    return "; ".join(_dated(holding, each) for each in reasons if each.text)[:MAX_NOTE_CHARS]
+
+
+def _dated(holding: Holding, reason: Reason) -> str:
+    """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
+    if not reason.text or not 0 < reason.given_at < holding.lead.market.closed_at:
+        return reason.text
+    when = f" (as of {utc_minute(reason.given_at)})"
+    return reason.text[: MAX_NOTE_CHARS - len(when)] + when
 
 
 def _vote_id(desk: Desk, holding: Holding) -> str:
@@ -72,10 +92,10 @@ def propose_exit(desk: Desk, holding: Holding, terms: Terms, *, needs_confirmati
         target="flat",
         conviction=1.0,
         price=holding.market.price or float(FINEST_TICK),
-        reason=reason,
+        reason=_dated(holding, reason),
         exit_kind=kind,
         weight=None if is_forced else _weight(holding),
-        consensus=_vote_id(desk, holding),
+        consensus=reason.vote,
         request="" if is_forced or kind else goal.request,
         needs_confirmation=needs_confirmation,
     )
@@ -113,7 +133,7 @@ def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation:
     if entry.proposal:
         return entry.proposal
     goal, trade, terms, name = holding.goal, holding.trade, entry.terms, holding.name
-    reason, vote, adds = _reason(desk, holding), votes.backing(desk, holding, terms.side), holding.reach(terms.side)
+    reason, vote, adds = _why_entry(desk, holding), votes.backing(desk, holding, terms.side), holding.reach(terms.side)
     if trade and trade.rolled and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
     elif trade and trade.managed and entry.leg.extra:
@@ -176,6 +196,7 @@ def approve_entry(
     expires_at = before_close(min(expires_at, holding.goal.lapses_at), closes_at)
     if holding.index in desk.rates.foreign:  # the venue bounds the fill in its own currency
         max_notional /= desk.rate(holding)
+    max_cost = None if entry.max_cost is None else _in_quote_currency(desk, holding, entry.max_cost)
     if now >= desk.approvals.day_end:
         desk.approvals.day_end, desk.approvals.count = desk.day_end(), 0
     desk.approvals.count += 1
@@ -205,12 +226,18 @@ def approve_entry(
         collar_price=collar,
         adds_to=plain(holding.reach(terms.side)) or None,
         max_notional=plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None,
+        max_cost=max_cost,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
         expires_at=expires_at if expires_at < LATEST_NS else 0,
     )
     if desk.keeps_trades:
         trades.note_approval(desk, holding, approval)
     return approval
+
+
+def _in_quote_currency(desk: Desk, holding: Holding, cash: Decimal) -> Decimal:
+    """Return a share of the cash as an order states it. Rounding must not cost a lot, and a notional is above 0."""
+    return plain(max((cash / desk.rate(holding)).quantize(COST_STEP, ROUND_UP), COST_STEP))
 
 
 def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier: Wait | None) -> None:

@@ -15,7 +15,7 @@ from quorum.agents.goals.progress import settle_for
 from quorum.agents.goals.sizer import is_too_small, size_entries
 from quorum.agents.memory import recall
 from quorum.agents.orders.reconciliation import reconcile_entries
-from quorum.agents.risk import checks, decisions, permits
+from quorum.agents.risk import cash, checks, decisions, permits
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of
 from quorum.agents.risk.room import Asks, Cut, Room
 from quorum.agents.state.trading import Missing, Wait
@@ -49,6 +49,7 @@ def judge(desk: Desk, missing: dict[Holding, list[Missing]]) -> Iterator[tuple[H
     requests = [request for holding, entries in missing.items() for request in _check(room, holding, entries)]
     shares = _share(room, requests) if len(desk.listed) > 1 else {}
     reductions = {limit: room.oldest_reduction(limit) for limit in shares}
+    cash.divide(desk, [(request.holding, request.entry) for request in requests])
     asked = set()
     for request in requests:
         holding, entry = request.holding, request.entry
@@ -207,7 +208,13 @@ def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denia
         failed = tuple(full) if desk.limits.log_checks else ()
         return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), failed)
 
-    at_fill = exposure.on(side) + min([most for limit, most, _, _ in bounds if limit.bounds_fill], default=UNLIMITED)
+    # A higher price at the fill may use this entry's share of a limit's spare room, but not that of the others.
+    at_fill = UNLIMITED
+    for limit, most, _, _ in bounds:
+        if limit.bounds_fill:
+            own = notional * room.stretch[limit] if limit in room.stretch else most
+            at_fill = min(at_fill, exposure.on(side) + min(most, own))
+
     goes_on = holding.goal.unit == "weight" or (holding.trade and holding.trade.rolled)
     is_final = not (tightest and tightest.is_passing and goes_on)
     return Cut(quantity, exposure.unit, price, at_fill, clamps, bounds, is_final)

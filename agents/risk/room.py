@@ -45,6 +45,8 @@ class Room:
         self._totals = dict.fromkeys(self._used, ZERO)
         self._stale = dict.fromkeys(desk.active)
         """Instruments whose part of the sums has yet to be worked out."""
+        self.stretch: dict[Limit, Decimal] = {}
+        """The result of `_stretches` for the entries that `shares` has last divided the room among."""
 
     def changed(self, holding: Holding) -> None:
         """Mark an instrument's usage of the limits as out of date, because it has a new order."""
@@ -82,14 +84,40 @@ class Room:
             cuts = {x: self._cut(x, asks | settled, settled, exposures) for x in self._used if x not in short}
             tightest = max(cuts, key=lambda each: cuts[each][0], default=None)
             if tightest is None or not cuts[tightest][0]:
+                self.stretch = self._stretches(asks | settled, exposures) if len(exposures) > 1 else {}
                 return short
             short[tightest] = cuts[tightest][1]
             settled |= short[tightest]
 
-    def _cut(self, limit: Limit, asks: Asks, settled: Asks, exposures: Mapping[str, Exposure]) -> tuple[Decimal, Asks]:
-        """Return the share of their need that the unsettled entries lack under a limit, and what each entry then gets.
+    def _stretches(self, granted: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Decimal]:
+        """Return, for each shared limit, the factor by which all simultaneous entries may grow before they break it.
 
-        A reversal first takes over the room of its old side.
+        `granted` is the notional that each entry is approved for. If it fills for no more than that times the factor,
+        the limit holds for all of them together, however their prices move.
+        """
+        factors = {}
+        for limit in self._used:
+            excess, _, _ = self._needs(limit, granted, {}, exposures)
+            rates = {(name, side): limit.rate(exposures[name], side) for name, side in granted}
+            total = sum((rate * granted[key] for key, rate in rates.items() if rate > ZERO), ZERO)
+            if total > ZERO:
+                factors[limit] = ONE + max(-excess, ZERO) / total
+        return factors
+
+    def _cut(self, limit: Limit, asks: Asks, settled: Asks, exposures: Mapping[str, Exposure]) -> tuple[Decimal, Asks]:
+        """Return the share of their need that the unsettled entries lack under a limit, and what each then gets."""
+        excess, unsettled, needs = self._needs(limit, asks, settled, exposures)
+        if excess <= ZERO or not needs:
+            return ZERO, {}
+        lacking = excess / max(excess, unsettled)
+        return lacking, {key: asks[key] - lacking * need for key, need in needs.items()}
+
+    def _needs(
+        self, limit: Limit, asks: Asks, settled: Asks, exposures: Mapping[str, Exposure]
+    ) -> tuple[Decimal, Decimal, Asks]:
+        """Return by how much the entries exceed a limit, how much of it the unsettled ones need, and each one's need.
+
+        The excess is negative if they fit. A reversal first takes over the room of its old side.
         """
         room, needs, needed = limit.most(self.equity) - self.others(limit), {}, dict[str, tuple[Decimal, bool]]()
         for (name, side), notional in asks.items():
@@ -99,10 +127,7 @@ class Room:
                 needs[name, side] = need / rate if is_open else ZERO
                 needed[name] = max((need, is_open), needed.get(name, (ZERO, False)))  # of two stop entries, one fills
         excess = sum((need for need, _ in needed.values()), ZERO) - room
-        if excess <= ZERO or not needs:
-            return ZERO, {}
-        lacking = excess / max(excess, sum((need for need, is_open in needed.values() if is_open), ZERO))
-        return lacking, {key: asks[key] - lacking * need for key, need in needs.items()}
+        return excess, sum((need for need, is_open in needed.values() if is_open), ZERO), needs
 
     def oldest_reduction(self, limit: Limit) -> list[tuple[int, str]]:
         """Return the times and instruments of the two oldest pending exits or cancels that will free this limit."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from math import isfinite
+from math import copysign, isfinite
 from typing import Any, Literal, NamedTuple, NoReturn, Self, overload
 
 from quorum.agents.common.periods import MONTH_S, WEEK_S
@@ -105,16 +105,21 @@ class Terms(NamedTuple):
     """Your explanation of the trade, for the log and the reports."""
     at: Literal["open", "close"] | None = None
     """Trade at the next open or close of the trading day, and not at once."""
+    quantity: float | None = None
+    """The number of shares, coins or contracts to hold in all, without a sign. `position` then only names the side."""
 
 
 class Want(Terms):
     """A rule's answer with order terms: the position to hold, and a stop, a take-profit or a limit price.
 
     A stop or take-profit that you leave out stays where it is; pass `REMOVE` to cancel it. `target` and `target_pct`
-    are other names for `take_profit` and `take_profit_pct`.
+    are other names for `take_profit` and `take_profit_pct`. Beside a `quantity`, you may leave the position out:
+    `Want(quantity=-3)` is short 3 contracts.
 
     Example:
         Want(LONG, limit=99.0, stop_pct=2, bars=5)  # bid 99 for five bars, with a stop 2 % below the fill
+        Want(LONG, quantity=100)  # hold 100 shares
+        Want(0.5, quantity=held.quantity / 2)  # sell half of a long position
     """
 
     __slots__ = ()
@@ -125,6 +130,9 @@ class Want(Terms):
             terms["take_profit"] = terms.pop("target")
         if "target_pct" in terms:
             terms["take_profit_pct"] = terms.pop("target_pct")
+        if not values and "position" not in terms and terms.get("quantity") is not None:  # its sign names the side
+            terms["position"] = copysign(1.0, terms["quantity"])
+            terms["quantity"] = abs(terms["quantity"])
         return Terms.__new__(cls, *values, **terms)
 
 

@@ -15,7 +15,7 @@ from msgspec import Struct, field
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Row
-from quorum.agents.common.money import ZERO, add, divide, magnitude, subtract
+from quorum.agents.common.money import ZERO, add, divide, exact, magnitude, subtract
 from quorum.agents.common.rates import converted
 from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.snapshot import NEVER
@@ -245,6 +245,20 @@ class Statement(Struct):
     timing: Timing | None = None
     only_reduces: bool = False
     """Whether its entries were withdrawn while it waited for its auction."""
+    stated_at: int = 0
+    """When the desk received it."""
+    is_superseded: bool = False
+    """Whether what is missing of it is left to a target that waits for its auction, for example a smaller one."""
+
+
+class Reason(Struct, frozen=True):
+    """Why a position is wanted or left, in the words of the strategy or of the vote."""
+
+    text: str = ""
+    given_at: int = 0
+    """When it was given. The figures in `text` are those of that time."""
+    vote: str = ""
+    """Id of the vote that it describes, if any."""
 
 
 class Signal(Struct):
@@ -310,6 +324,8 @@ class SizedLeg(Struct):
     """For an add by the book's `exits`: its part of a full position. The strategy's `size` does not count it."""
     has_filled: bool = False
     schedule: Schedule | None = None
+    vote_factor: float = 1.0
+    """By how much the vote has scaled this leg's increase."""
 
     @property
     def key(self) -> LegKey:
@@ -351,11 +367,17 @@ class Goal(Struct):
     lapses_at: int = NEVER
     """When its entries are dropped, if they have not filled."""
     timing: Timing | None = None
+    reason: Reason = Reason()
 
     @property
     def request(self) -> str:
         """Id of the operator's request if this is a manual trade, and otherwise empty."""
         return self.cause if self.author == "operator" else ""
+
+    @property
+    def full_quantity(self) -> Decimal | None:
+        """The quantity that a size of 1 stands for if the target states one, and otherwise None."""
+        return exact(self.target.full_quantity) if self.target and self.target.full_quantity else None
 
     @property
     def entries(self) -> list[SizedLeg]:
@@ -426,7 +448,11 @@ class Trade(Struct):
     side: int
     opened_at: int
     size: float = 0.0
-    """How much is held, in the unit of the targets."""
+    """How much is held, in the unit of the targets. It follows prices only when the strategy asks for another size."""
+    vote_factor: float = 1.0
+    """By how much votes have scaled its entries, on average."""
+    left_for: Reason | None = None
+    """Why the strategy or the vote has last stopped wanting it."""
     adds: int = 0
     stated_stop: Decimal | None = None
     widest_stop: Decimal | None = None
@@ -626,3 +652,5 @@ class Missing(Struct, gc=False):
     routes: tuple[Route, ...] = ()
     proposal: str = ""
     """Id of its `TradeProposed`, once there is one."""
+    max_cost: Decimal | None = None
+    """For a purchase without a loan: its share of the cash, in the book's currency."""

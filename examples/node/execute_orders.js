@@ -121,9 +121,15 @@ function most(order, price) {
       return [0n, "the price has passed its stop or target"];
     }
   }
-  if (!order.max_notional) return [toUnits(order.quantity), ""];
-  const quantity = (toUnits(order.max_notional) * 10n ** BigInt(PLACES)) / price - (held > 0n ? held : 0n);
-  return [quantity > 0n ? quantity - (quantity % LOT) : 0n, "more would be worth more than max_notional"];
+  let most = [toUnits(order.quantity), ""];
+  const keepWithin = (amount, used, reason) => {
+    const room = (toUnits(amount) * 10n ** BigInt(PLACES)) / price - used;
+    const quantity = room > 0n ? room - (room % LOT) : 0n;
+    if (quantity < most[0]) most = [quantity, reason];
+  };
+  if (order.max_notional) keepWithin(order.max_notional, held > 0n ? held : 0n, "more would be worth more than max_notional");
+  if (order.max_cost) keepWithin(order.max_cost, 0n, "the cash pays for no more");
+  return most;
 }
 
 // Fills as much of an order as it may trade at a price, once, and cancels the rest. This is where a venue would be.

@@ -60,6 +60,10 @@ class Clearing:
         self.tape = Tape(seen_in(state.seen), offsets)
         self.contracts = [k for k, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
+        self.funded_share = ONE
+        """The share of each purchase that the cash pays for, while simultaneous ones are filled; see `funds`."""
+        self.is_selling = False
+        """Whether a market sale in another instrument has yet to fill while those are."""
         self.watched: dict[int, tuple[int, Bounds]] = {}
         """For each of them that is held: when it is settled, and the prices from which it may be liquidated."""
 
@@ -126,6 +130,26 @@ class Clearing:
         """Return the cash in all currencies, at the last rates."""
         cash, foreign = self.balance(self.rates.home), self.state.foreign_cash
         return add(cash, self.rates.worth(foreign, self._pair_prices())) if foreign else cash
+
+    def spendable(self, at: int) -> Decimal:
+        """Return the cash that a purchase at the time `at` can use without a loan, in the book's currency.
+
+        A contract counts with its profit, and not with its notional. A sale later in the same bar does not count.
+        """
+        cash = self.cash()
+        for k in self.contracts:
+            if self.state.held[k].quantity:
+                cash = add(cash, self._margined(k).value)
+        received_at, proceeds = self.state.late_proceeds
+        return subtract(cash, proceeds) if at < received_at else cash
+
+    def note_late_proceeds(self, k: int, fill: OrderFilled) -> None:
+        """Remember a sale of the `k`-th instrument inside a bar or at its close, which pays for nothing at the open."""
+        received_at, before = self.state.late_proceeds
+        proceeds = multiply(spent_on(fill, self.book.instruments[k].multiplier), self.rate(k)).copy_negate()
+        if fill.occurred_at == received_at:
+            proceeds = add(before, proceeds)
+        self.state.late_proceeds = fill.occurred_at, proceeds
 
     def _margined(self, k: int) -> Holding:
         """Return a position in the book's currency, in which margin is reckoned."""

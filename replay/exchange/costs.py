@@ -5,14 +5,16 @@ All results are exact decimals. If the book states a tick size, prices are round
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from decimal import Decimal
 from functools import lru_cache
 from itertools import repeat
 from math import sqrt
 
 import msgspec
+from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, TRADE
+from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.common.money import (
     ONE,
     ZERO,
@@ -183,6 +185,29 @@ class Costs:
         if self._half_spread and deal.liquidity == "taker" and not deal.is_quoted:
             fee = add(fee, multiply(notional, self._half_spread))  # in the price, it would be rounded up to a tick
         return plain(quantize(fee, FEE_STEP))
+
+    def cost(self, order: Working, quantity: Decimal, price: Decimal, hit: Hit, row: Moment) -> Decimal:
+        """Return what the next fill of a purchase would cost with its fee, in the quote currency."""
+        notional = multiply(multiply(price, quantity), self.instrument.multiplier)
+        deal = Deal("buy", quantity, notional, hit.liquidity, row.kind == QUOTE)
+        return add(notional, self.fee(deal, replace(order)))  # a copy, because `fee` notes the commission on it
+
+    def affordable(
+        self, wanted: Decimal, price: Decimal, cash: Decimal, cost_of: Callable[[Decimal], Decimal]
+    ) -> Decimal:
+        """Return the most whole lots of a purchase that `cash` pays for. `cost_of` gives the cost of a quantity."""
+        cost = cost_of(wanted)
+        if cost <= cash or cost <= ZERO:
+            return wanted
+        lot = self.instrument.lot_size
+        quantity = floor_to_step(divide(multiply(wanted, max(cash, ZERO)), cost), lot)
+
+        # A minimum fee does not shrink with the order, and a fee is rounded.
+        excess = subtract(cost_of(quantity), cash)
+        if quantity and excess > ZERO:
+            too_many = divide(excess, multiply(price, self.instrument.multiplier))
+            quantity = floor_to_step(max(subtract(quantity, too_many), ZERO), lot)
+        return plain(quantity)
 
     def capped(self, quantity: Decimal, side: Side, moment: Moment, traded: Decimal) -> Decimal:
         """Return `quantity`, reduced to whole lots if it exceeds the allowed share of a bar's or tick's size.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from decimal import Decimal
+from functools import partial
 from math import inf
 from operator import attrgetter
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, new_level, new_lots, restated
 from quorum.agents.common.frame import BAR, QUOTE
-from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
+from quorum.agents.common.money import ONE, ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
@@ -43,6 +44,7 @@ from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
     AT_LIMIT,
+    NO_CASH,
     OPPOSED,
     PASSED,
     OrderCanceled,
@@ -75,6 +77,7 @@ class Listing:
         self._book, self._latency_ns = clearing.book.name, clearing.latency_ns
         self.calendar = clearing.calendars[index]
         self._is_contract = self._instrument.kind != "spot"
+        self._fills_at_once = clearing.book.execution.at == "same_close"
         self._has_rules = bool(self._instrument.price_limits_pct) or not self._instrument.same_day_sale
         self._day_offset_ns = 0 if self._instrument.same_day_sale else day_offset_ns(self.calendar)
         if not self._instrument.has_volume:
@@ -180,7 +183,8 @@ class Listing:
         """
         events: list[Event] = []
         opening = Leg("open", moment.values[0], moment.values[0])
-        self._traded, self.held.traded_at_open = self.held.traded_at_open, {}
+        self._traded = self._traded_at_open(moment)
+        self.held.traded_at_open = {}
         met, arriving, ended = self._meeting(moment, opening, events)
         waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
@@ -207,12 +211,19 @@ class Listing:
         What is left of a triggered stop is a market order too. If one of these orders reduces the position, the stops
         and targets meet the open with it, because one that the open reaches may have been there first.
         """
-        events, self._traded = list[Event](), self.held.traded_at_open
+        events: list[Event] = []
+        self._traded = self._traded_at_open(bar)
+        self.held.traded_at_open = self._traded
+        self.held.opened_at = bar.starts_at
         met = self._meeting_open(bar)
         has_exit = any(each.triggered and each.reducing for each in met)
         orders = [each for each in met if each.triggered or (has_exit and not is_offer(each))]
         self._open(orders, bar, Leg("open", bar.values[0], bar.values[0]), events)
         return events
+
+    def _traded_at_open(self, bar: Moment) -> dict[Side, Decimal]:
+        """Return what `pass_open` has traded in this bar. A bar after which no order is left is never matched."""
+        return self.held.traded_at_open if self.held.opened_at == bar.starts_at else {}
 
     def fill_at_last_close(self, order: Working) -> list[Event]:
         """Fill a market order at the close of a bar that has only just ended, whatever its volume."""
@@ -352,7 +363,7 @@ class Listing:
     def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Leg]) -> Decimal:
         """Follow a way with a copy of the state, and return the position's value at the close less what it spent."""
         state = self._clearing.state
-        kept = self.held, self._traded, state.net_outflow, state.foreign_cash
+        kept = self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds
         trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
         trial.lots = dict(trial.lots)
         self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
@@ -362,7 +373,7 @@ class Listing:
         unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
         spent = total(spent_on(each, self._instrument.multiplier) for each in events if type(each) is OrderFilled)
         value = subtract(multiply(trial.quantity, unit), spent)
-        self.held, self._traded, state.net_outflow, state.foreign_cash = kept
+        self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds = kept
         state.held[self.index] = self.held
         return value
 
@@ -508,7 +519,11 @@ class Listing:
         price = self._costs.price(order, hit, moment, at)
         allowed, reason = self._allowed(order, hit, moment, price)
         may_wait = self._has_rules or (moment.kind == BAR and not moment.values[4])
-        quantity = self._permitted(order, hit, moment, allowed) if may_wait and allowed else allowed
+        quantity = self._paid_for(order, hit, moment, price, allowed)
+        if quantity < allowed and not self._clearing.is_selling:  # otherwise the rest waits for that sale
+            allowed = quantity
+            reason = NO_CASH
+        quantity = self._permitted(order, hit, moment, quantity) if may_wait and quantity else quantity
         if size is not None:
             quantity = quantity if quantity <= size else plain(floor_to_step(size, self._instrument.lot_size))
         elif quantity and self._costs.share:
@@ -529,6 +544,40 @@ class Listing:
         elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
         return quantity
+
+    def _paid_for(self, order: Working, hit: Hit, moment: Moment, price: Decimal, wanted: Decimal) -> Decimal:
+        """Return the part of a purchase that its share of the cash pays for; all of an order without a `max_cost`."""
+        if order.request.max_cost is None or not wanted:
+            return wanted
+
+        clearing = self._clearing
+        cost_of = partial(self._costs.cost, order, price=price, hit=hit, row=moment)
+        at = moment.starts_at if hit.phase == "open" else moment.occurred_at
+        cash = divide(clearing.spendable(at), clearing.rate(self.index) or ONE)
+        if clearing.funded_share < ONE:
+            cash = min(cash, multiply(cost_of(wanted), clearing.funded_share))
+        if self._fills_at_once and hit.phase == "close":  # the purchases that follow it have not arrived yet
+            cash = min(cash, order.request.max_cost)
+        return self._costs.affordable(wanted, price, cash, cost_of)
+
+    def cost_in(self, order: Working, row: Moment) -> Decimal:
+        """Return what a purchase would cost if a row reaches it and cash were no limit, in the book's currency."""
+        first = row.values[0]
+        from_open = meets_open(order, row.starts_at, row.occurred_at)
+        legs = [Leg("open", first, first)] if from_open else []
+        if row.kind == BAR:
+            _, high, low, close = row.values[:4]
+            legs += (
+                [Leg("inside", first, low), Leg("inside", first, high)] if from_open else [Leg("close", close, close)]
+            )
+        hit = next(filter(None, (match(order, row, leg) for leg in legs)), None)
+        if hit is None or not _is_active(order, row, from_open=from_open):
+            return ZERO
+
+        price = self._costs.price(order, hit, row, row.occurred_at)
+        quantity, _ = self._allowed(order, hit, row, price)
+        cost = self._costs.cost(order, quantity, price, hit, row) if quantity else ZERO
+        return multiply(cost, self._clearing.rate(self.index))
 
     def _permitted(self, order: Working, hit: Hit, moment: Moment, wanted: Decimal) -> Decimal:
         """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
@@ -639,6 +688,8 @@ class Listing:
         )
         order.answers += 1
         self._clearing.record(self.index, fill, deal.notional, request.protects)
+        if request.side == "sell" and hit.phase != "open" and not self._is_contract:
+            self._clearing.note_late_proceeds(self.index, fill)
         if request.id in self.held.lots:
             for guard in self.held.orders.values():
                 if guard.is_dormant and guard.request.protects == request.id:

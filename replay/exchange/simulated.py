@@ -7,7 +7,7 @@ are in docs/reference/simulated-exchange.md. The host makes all calls in order o
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from heapq import heappop, heappush
 from math import fsum
 
@@ -23,6 +23,7 @@ from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.cross_margin import CrossMargin
 from quorum.replay.exchange.depth import release
+from quorum.replay.exchange.funds import Funds
 from quorum.replay.exchange.instrument_orders import Listing, ending
 from quorum.replay.exchange.market_rules import in_units
 from quorum.replay.exchange.matching import Prices, tightened
@@ -64,6 +65,7 @@ class SimulatedExchange:
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
         self._carry, self._cross = Carry(self._clearing), CrossMargin(self._clearing, self._listings)
         self._with_orders: set[int] = set()
+        self._funds = Funds(self._clearing, self._listings, self._with_orders, self._pass)
         never = np.full(count, NEVER, np.int64)
         self.watch = Watch(never, np.full((count, 4), UNBOUNDED), never.copy())
         """Times and prices from which a row may affect a working order."""
@@ -139,7 +141,7 @@ class SimulatedExchange:
         if due < wake_at:  # only its last bar may still change the price of its settlement
             expires_at = self._clearing.costs[index].expires_at
             wake_at = 0 if due > expires_at + 1 else expires_at
-        if needs_row := listing.held.taken or listing.held.withdrawn:
+        if needs_row := listing.held.taken or listing.held.withdrawn or listing.held.is_awaited:
             wake_at = 0
         trails_at = NEVER
         for order in orders.values():
@@ -170,7 +172,7 @@ class SimulatedExchange:
 
     def _look_ahead(self) -> None:
         ends_at = self._dues[0][0] + self._latency_ns if self._dues else NEVER
-        self.due = min(ends_at, self._state.carry_at, self._state.judge_by)
+        self.due = min(ends_at, self._state.carry_at, self._state.judge_by, self._state.fund_by)
 
     def _review(self) -> None:
         """Recompute the same for perpetuals and futures that are or were held, when the margin may have changed."""
@@ -189,10 +191,15 @@ class SimulatedExchange:
         """
         if order.id in self._known:
             return []
+        listing = self._by_name.get(order.instrument)
+        earlier = self._catch_up(listing, order.observed_at) if listing else []
+        return earlier + self._accept(order, listing)
+
+    def _accept(self, order: OrderRequested, listing: Listing | None) -> list[Event]:
         self._known[order.id] = None
         if len(self._known) > REMEMBERED_ORDERS:
             self._known.popitem(last=False)
-        active_at, listing = order.observed_at + self._latency_ns, self._by_name.get(order.instrument)
+        active_at = order.observed_at + self._latency_ns
         is_late = 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
         reason = None if is_late else self._refusal(order, listing)
         if reason != "" or listing is None:
@@ -224,9 +231,14 @@ class SimulatedExchange:
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Send a cancel to the venue. `on_time` or the next row confirms it, unless the order fills first."""
         listing = self._by_name.get(request.instrument)
+        events = self._catch_up(listing, request.observed_at) if listing else []
         if listing and (order := listing.held.orders.get(request.order)):
             self._end_by(listing, order, request.observed_at, request.reason)
-        return []
+        return events
+
+    def _catch_up(self, listing: Listing, now: int) -> list[Event]:
+        """Match the bar that an instrument holds back, if any, before anything newer happens to its orders."""
+        return self.release_bars(now) if listing.held.unfunded_bar else []
 
     def hasten_cancels(self, sent_at: int) -> None:
         """Backdate the pending cancels of entry orders, as if they had been sent no later than `sent_at`, in ns."""
@@ -258,7 +270,18 @@ class SimulatedExchange:
         self._tape.add(frame, lo, hi)
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
-        """Process one row and return the fills and cancels that it causes."""
+        """Process one row and return the fills and cancels that it causes. See also `holds_bars`."""
+        listing = self._listings[frame.instrument.item(row)]
+        now = frame.observed_at.item(row)
+        events = self._catch_up(listing, now)
+        if listing.held.is_awaited and frame.kind.item(row) == BAR:
+            self._funds.note_arrival(listing)
+        events += self._match(frame, row)
+        if self.holds_bars and not self._funds.awaited:
+            events += self.release_bars(now)
+        return events
+
+    def _match(self, frame: Frame, row: int) -> list[Event]:
         index = frame.instrument.item(row)
         if self._carry.awaits_row:
             self._carry.begin_day(frame.observed_at.item(row))
@@ -279,7 +302,7 @@ class SimulatedExchange:
         if waits:
             listing.held.pending_bar = moment
         else:
-            events += self._pass(listing, moment)
+            events += self._pass_or_hold(listing, moment)
         if not clearing.contracts:
             return events
         if moment.occurred_at == expires_at:  # the settlement follows its price
@@ -291,19 +314,56 @@ class SimulatedExchange:
         self._review()
         return events
 
-    def on_open(self, frame: Frame, row: int, now: int, until: int) -> list[Event]:
-        """Fill market orders at the open of the bar in `row`, before it has closed, and return the events.
+    def _pass_or_hold(self, listing: Listing, moment: Moment) -> list[Event]:
+        """Return the fills and cancels of a row, unless it is a bar whose purchases must wait for the others."""
+        if not self._funds.competes(listing, moment):
+            return self._pass(listing, moment)
+        if moment.kind != BAR:
+            return self._funds.fill({listing: moment}, Listing.pass_row)
+        for awaited in self._funds.hold(listing, moment):
+            self._refresh(awaited)
+        self._look_ahead()
+        return []
 
-        Nothing happens if the bar opens after `until`, in ns. The fills are observed at the open, or at `now` if that
-        is later. The row must still be passed to `on_row` or `absorb` in its turn.
+    @property
+    def holds_bars(self) -> bool:
+        """Whether purchases wait for the bars of other instruments, whose sales may pay for them."""
+        return self._state.fund_by != NEVER
+
+    def release_bars(self, now: int) -> list[Event]:
+        """Stop waiting for other instruments' bars, and return the fills and cancels of the bars that were held."""
+        if not self.holds_bars:
+            return []
+        missing = sorted(self._funds.awaited)
+        events = self._funds.release(now)
+        for index in missing:
+            self._refresh(self._listings[index])
+        self._review()
+        return events
+
+    def on_opens(self, rows: Iterable[tuple[Frame, int]], now: int, until: int) -> list[Event]:
+        """Fill market orders at the opens of simultaneous bars, before they have closed, and return the events.
+
+        A bar that opens after `until`, in ns, is left out. The fills are observed at the open, or at `now` if that is
+        later. Each row must still be passed to `on_row` or `absorb` in its turn.
         """
-        listing = self._listings[index := frame.instrument.item(row)]
-        if not listing.held.orders or listing.held.pending_bar or frame.kind.item(row) != BAR:
-            return []
-        bar = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
-        if bar is None or bar.starts_at > until or 0 < self._clearing.costs[index].expires_at <= bar.occurred_at:
-            return []
-        events = self._pass(listing, replace(bar, observed_at=max(now, bar.starts_at)), Listing.pass_open)
+        bars = {}
+        for frame, row in rows:
+            index = frame.instrument.item(row)
+            listing = self._listings[index]
+            if not listing.held.orders or listing.held.pending_bar or frame.kind.item(row) != BAR:
+                continue
+            bar = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
+            if bar and bar.starts_at <= until and not 0 < self._clearing.costs[index].expires_at <= bar.occurred_at:
+                bars[listing] = replace(bar, observed_at=max(now, bar.starts_at))
+
+        # Sales come first, because they pay for the purchases.
+        buying = {listing: bar for listing, bar in bars.items() if self._funds.competes(listing, bar)}
+        events = []
+        for listing, bar in bars.items():
+            if listing not in buying:
+                events += self._pass(listing, bar, Listing.pass_open)
+        events += self._funds.fill(buying, Listing.pass_open)
         self._review()
         return events
 
@@ -344,7 +404,7 @@ class SimulatedExchange:
     def on_action(self, action: ActionApplied) -> list[Event]:
         """Follow a corporate action that the book has applied, and return the cancels that it causes."""
         listing = self._by_name[action.instrument]
-        events = listing.follow(action)
+        events = self._catch_up(listing, action.observed_at) + listing.follow(action)
         self._review()
         self._refresh(listing)
         return events
@@ -352,13 +412,15 @@ class SimulatedExchange:
     def on_time(self, now: int) -> list[Event]:
         """Return the cancels and expiries that are known by `now`, in order of time, then payments and settlements."""
         due = {k: self._listings[k] for at, k in self._dues if at + self._latency_ns <= now}
+        is_released = self._state.fund_by <= now or any(listing.held.unfunded_bar for listing in due.values())
+        events = self.release_bars(now) if is_released else []
         ended = [
             (order.ends_at, order.arrival, order, listing)
             for listing in due.values()
             for order in listing.held.orders.values()
             if order.ends_at + self._latency_ns <= now and not order.awaits_row
         ]
-        events = [event for _, _, order, listing in sorted(ended) for event in listing.end_on_time(order)]
+        events += [event for _, _, order, listing in sorted(ended) for event in listing.end_on_time(order)]
         while self._state.carry_at <= now:
             events += self._carry.charge()
             self._look_ahead()

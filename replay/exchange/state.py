@@ -140,7 +140,12 @@ class Held(Position, kw_only=True):
     taken: dict[tuple[Side, float], Taken] = msgspec.field(default_factory=dict)
     """What recorded depth still shows although the book has taken it, by the book's side and the price."""
     traded_at_open: dict[Side, Decimal] = msgspec.field(default_factory=dict)
-    """What the book has used of the next bar's volume, if that bar's open was reported ahead of it."""
+    """What the book has used of the volume of the bar that began at `opened_at`, whose open was traded ahead of it."""
+    opened_at: int = 0
+    unfunded_bar: Moment | None = None
+    """A bar that its purchases meet only once the other instruments have theirs; see `funds`."""
+    is_awaited: bool = False
+    """Whether such a bar of another instrument waits for this one's."""
     beyond_depth: int = 0
     """Number of orders that were larger than all recorded levels."""
     pending_bar: Moment | None = None
@@ -252,6 +257,10 @@ class ExchangeState(msgspec.Struct):
     """End of the bars on which the positions that share their margin have yet to be judged; 0 if there are none."""
     judge_by: int = NEVER
     """When that happens without the bars that are still missing."""
+    fund_by: int = NEVER
+    """When the bars that wait for their share of the cash are traded without the bars that are still missing."""
+    late_proceeds: tuple[int, Decimal] = 0, ZERO
+    """The end of the latest bars, and what sales have brought in after their opens, in the book's currency."""
 
     def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""

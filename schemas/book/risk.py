@@ -90,7 +90,7 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     venue."""
     min_cash_pct: PercentOfAll | None = None
     """Cash that must remain free after an entry and its fee, in percent of equity. With 0, no entry is approved that
-    would need credit. Cash can still fall below the limit if prices move between the approval and the fill."""
+    would need a loan, even if the strategy asks for leverage."""
     max_initial_margin_pct: Percent | None = None
     """Maximum initial margin of all perpetuals and futures, in percent of equity."""
     max_maintenance_margin_pct: Percent | None = None

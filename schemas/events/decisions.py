@@ -341,6 +341,8 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """Distance of the take-profit from the price of the entry's first fill, in the quote currency."""
     max_notional: Notional | None = None
     """Maximum notional of the new position under the tightest limit; null if no limit applies."""
+    max_cost: Notional | None = None
+    """For a purchase that must not be paid with a loan: its share of the book's cash, in the quote currency."""
     place_by: TimeOrZero = 0
     """For an entry: the latest time at which its order may be sent to the venue; 0 means no limit."""
     expires_at: TimeOrZero = 0

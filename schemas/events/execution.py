@@ -61,10 +61,14 @@ PASSED = "the price has passed its stop or target"
 """Reason for which the simulated exchange cancels an entry that would be closed at once."""
 AT_LIMIT = "the position would be worth more than max_notional"
 """Reason for which it cancels the rest of an entry whose price has risen."""
+NO_CASH = "the cash pays for no more"
+"""Reason for which it cancels the rest of a purchase that would need a loan."""
 REMOVED = "the rule has removed it"
 """The only reason for which an executor cancels the last stop of an open position."""
 NO_ROOM = "max_notional or the balance leaves no room for it"
 """Reason for which Quorum's executor cancels an entry of which it can send nothing."""
+CUT_SHORT = AT_LIMIT, NO_CASH, NO_ROOM
+"""The reasons after which an entry counts as complete with what it has filled."""
 NO_POWER = "the account's buying power leaves no room for more"
 """Reason for which it cancels the rest of an entry that it has cut."""
 DECLINED = "declined: "
@@ -126,6 +130,10 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     max_notional: Notional | None = None
     """For an entry: the maximum notional of the resulting position, in the quote currency. The limit must hold at the
     price of every fill. It is null only if the book has neither limits nor an account."""
+    max_cost: Notional | None = None
+    """For a purchase that must not be paid with a loan: the most that it may cost with its fee, in the quote currency.
+    This is its share of the book's cash, with the book's working sales counted at their last prices. The simulated
+    exchange knows the real proceeds and the other purchases' prices, so it divides the cash by those instead."""
     reduce_only: bool = False
     """If true, the order may only reduce the position, and never open or reverse one."""
     place_from: TimeOrZero = 0

@@ -8,7 +8,18 @@ from msgspec.structs import force_setattr
 
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.execution import Auction, Side
-from quorum.schemas.fields import FEW, PER_INSTRUMENT, Count, Name, Note, Percentage, Price, PriceOrZero, TimeOrZero
+from quorum.schemas.fields import (
+    FEW,
+    PER_INSTRUMENT,
+    Count,
+    Name,
+    Note,
+    Percentage,
+    Price,
+    PriceOrZero,
+    Size,
+    TimeOrZero,
+)
 
 Unit = Literal["fraction", "weight"]
 """What a size counts: parts of the full position that the book's `risk` settings give, or shares of equity."""
@@ -82,11 +93,15 @@ class Target(Record, frozen=True, kw_only=True):
     """Id of the instrument, as `SYMBOL@venue`."""
     legs: Annotated[tuple[Leg, ...], FEW]
     """The steps toward the position. At most one leg may be immediate, and the others must wait for a price or an
-    auction. Without an immediate leg, the current position is kept for now."""
+    auction. Without an immediate leg, the current position is kept for now. An immediate leg of size 0 closes the
+    position before the other legs are placed."""
     until: TimeOrZero = 0
     """When the position is closed; 0 sets no time limit."""
     reason: Note = ""
     """The strategy's explanation, for the log."""
+    full_quantity: Size | None = None
+    """For the unit `fraction`: the number of shares, coins or contracts that a size of 1 stands for. With null, the
+    book's `risk` settings size a full position."""
 
 
 class TargetsStated(Event, frozen=True, kw_only=True):

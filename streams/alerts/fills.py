@@ -92,7 +92,7 @@ def _trade(change: PositionChanged, fill: OrderFilled | None) -> str:
     if fill is None:
         return f"traded {change.instrument}, but the fill is not in the log"
     verb = "bought" if fill.side == "buy" else "sold"
-    rest = f", {fill.leaves_quantity:,f} still to fill" if fill.leaves_quantity and change.quantity else ""
+    rest = f", {fill.leaves_quantity:,f} of the order unfilled" if fill.leaves_quantity and change.quantity else ""
     return f"{verb} {fill.quantity:,f} {change.instrument} at {fill.price:,f}{rest}"
 
 

@@ -49,7 +49,7 @@ class Traded(LiveBook):
     [
         ("Want(1, stop=90), FLAT, Want(1, trigger=120)", (0, [])),
         ("Want(1, stop=90), FLAT, Want(1, limit=95)", (0, [])),
-        ("LONG, 0.5, Want(0, limit=120)", (50, [])),
+        ("LONG, Want(0.5, quantity=50), Want(0, limit=120)", (50, [])),
         ("LONG, Want(1, stop=95), Want(0, limit=120)", (100, [95])),
         ("FLAT, Want(1, limit=98, stop=90), Want(1, take_profit=130)", (98, [90])),
     ],

@@ -314,7 +314,8 @@ def test_each_fill_is_told_once_with_its_reason_across_restarts(phone: Phone, ap
         rig.entries(OrderFilled),
         (x["text"].splitlines()[1] for x in api.containing("a fill")),
     )
-    assert first.startswith(f"Paper: bought {buy.quantity} {BTC} at {buy.price:,}. Now long {buy.quantity}, fee ")
+    rest = f"{buy.leaves_quantity} of the order unfilled"  # the cash pays for no more
+    assert first.startswith(f"Paper: bought {buy.quantity} {BTC} at {buy.price:,}, {rest}. Now long {buy.quantity}, ")
     assert first.endswith("Why: buy_and_hold wants long")
     loss = (buy.price - sell.price) * sell.quantity
     assert f"at {sell.price}. Now flat, realized \u2212{loss:,.2f}, fee {sell.fee:.2f} USD. Why: stop " in second
@@ -342,7 +343,7 @@ def test_the_last_message_has_the_position_after_coin_fees_and_dust(reason: str,
         adjusted = replace(filled, id="later", cause="adjustment", reason=reason, quantity=Decimal(left))
         (together,), (apart,) = (fill_notices(rig.log, None, each) for each in ([filled, adjusted], [adjusted]))
     assert [f". Now {position}" in each.text for each in (together, apart)] == [True, True]
-    assert ("still to fill" in together.text, "the fill is not" in apart.text) == (reason == "fee", False)
+    assert ("unfilled" in together.text, "the fill is not" in apart.text) == (reason == "fee", False)
 
 
 def test_each_day_has_one_summary_of_its_own_profit(phone: Phone) -> None:

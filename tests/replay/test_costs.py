@@ -41,7 +41,8 @@ def at_five(folder: Path, wants: str, instrument: object = STOCK, days: list[str
     ],
 )
 def test_the_fees_of_a_round_trip(tmp_path: Path, instrument: object, venue: object, fees: list[int]) -> None:
-    assert at_five(tmp_path, ROUND_TRIP, instrument, venue=venue)["end_equity"] == 100_000 - sum(fees)
+    summary = at_five(tmp_path, ROUND_TRIP, instrument, venue=venue, cash=200_000, risk={"order_pct": 50})
+    assert summary["end_equity"] == 200_000 - sum(fees)
     assert [fill.fee for fill in logged(tmp_path, "journal", OrderFilled)] == fees
 
 

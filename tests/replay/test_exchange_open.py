@@ -224,7 +224,7 @@ def test_an_open_that_is_reported_ahead_fills_what_its_bar_would(before: str, op
     for exchange in (plain, early):
         drive(exchange, [frame.cut(0, 3)], commands)
     now = int(frame.observed_at[2]) + 2 * NS_PER_S
-    ahead = early.on_open(frame, 3, now, now)
+    ahead = early.on_opens([(frame, 3)], now, now)
     assert [f"{each.order} {each.quantity}" for each in ahead if type(each) is OrderFilled] == fills
     assert [*map(describe, ahead + early.on_row(frame, 3))] == [*map(describe, plain.on_row(frame, 3))]
 

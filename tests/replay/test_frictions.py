@@ -97,9 +97,9 @@ def by_loop(steps: int) -> float:
     for first, last in TRADES:
         if votes and first == 7:
             continue
-        shares = equity / CLOSES[first]
-        shares = min(floor(shares) if lots else shares, 60 if limits else shares)
         bought, sold = (OPENS[n + 1] if delay else CLOSES[n] for n in (first, last))
+        shares = equity / max(CLOSES[first], bought * (1 + slip) * (1 + rate))
+        shares = min(floor(shares) if lots else shares, 60 if limits else shares)
         gain = shares * (sold * (1 - slip) * (1 - rate) - bought * (1 + slip) * (1 + rate))
         equity += gain
         if breakers and gain < 0:
@@ -169,7 +169,7 @@ def test_quotes_trade_at_their_middle_without_the_spread() -> None:
     quotes = [quote(BTC, n, at, mid - 0.5, ask=mid + 0.5) for n, (at, mid) in enumerate(middles)]
     rule = quorum.rule(lambda bar, last: float(bar.close < 105))  # noqa: ARG005
     run = replayed(rule, {"quotes": quotes}, features={"bar_s": 60})
-    assert changes_of(run) == {"idea": 100 * 10, "slippage": -100 * 2 * 0.5}
+    assert changes_of(run) == {"idea": 100 * 10, "slippage": -99 * 2 * 0.5 - 10}  # the cash buys 99 at the ask
     assert "2 of the market orders took the next price" in repr(run.frictions())
 
 
@@ -216,7 +216,7 @@ def test_another_programs_targets_stay() -> None:
     stated = TargetsStated(id="1", key="idea", occurred_at=at, observed_at=at, targets=targets, bar_end=at)
     data = {"bars": days([100, 110], [100, 102]), "targets": [archived(stated)]}
     run = replayed(None, data, strategy={"rule": "external"})
-    assert changes_of(run) == {"idea": 1_000, "delay": -200}
+    assert changes_of(run) == {"idea": 1_000, "delay": -98 * 2 - 2 * 10}  # the cash buys 98 at the open
     assert "could not react" in repr(run.frictions())
 
 

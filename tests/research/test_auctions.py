@@ -73,7 +73,7 @@ def test_holding_each_night(first: Any) -> None:
 def test_holding_each_day() -> None:
     run, equity = replayed(rule(lambda bar, last: [Want(LONG, at="open"), Want(FLAT, at="close")])), CASH
     for before, first, last in zip(CLOSES[0], OPENS[0, 1:], CLOSES[0, 1:], strict=False):
-        equity += floor(equity / before) * (last - first)
+        equity += floor(equity / max(before, first)) * (last - first)
     assert run.summary.end_equity == pytest.approx(equity, abs=0.001)
 
 
@@ -94,7 +94,7 @@ def test_a_fully_invested_book_sells_and_buys_at_the_same_open(latency_ms: int) 
 
 
 def test_a_purchase_that_needs_the_room_of_a_sale_at_the_close_waits_for_the_open() -> None:
-    rotation = portfolio(every="bar")(lambda day: {"B" if day.last.get("A") else "A": 1.0})
+    rotation = portfolio(every="bar")(lambda day: {"B" if day.last else "A": 1.0})
     run = replayed(rotation, "AB", risk={"max_exposure_pct": 100}, execution={"at": "close"})
     assert fills(run)[:3] == expected((1, "buy", CLOSES), (2, "sell", CLOSES), (3, "buy", OPENS[1:]))
     assert [x["auction"] for x in run.orders.to_pylist()[:3]] == ["close", "close", None]

@@ -74,3 +74,21 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
         for name, quantity in held.items():
             if quantity and is_under("close", name) and name not in (*exits.values(), *refused):
                 yield Violation("not closing", events[0].observed_at, name, f"{quantity} are held without an exit")
+
+
+def needless_halts(run: Run) -> Iterator[Violation]:
+    """Yield the breakers that stay open for a closing position, although nothing that they cover is held or ordered."""
+    held: dict[str, Decimal] = {}
+    entries: dict[str, str] = {}
+    for event in run.events:
+        match event:
+            case PositionChanged():
+                held[event.key] = event.quantity
+            case OrderRequested(role="entry"):
+                entries[event.id] = event.key
+            case OrderFilled(leaves_quantity=0) | OrderCanceled() | OrderExpired() | OrderRejected():
+                entries.pop(event.order, None)
+            case BreakerTripped(reason="a position is still closing"):
+                exposed = {name for name, quantity in held.items() if quantity} | {*entries.values()}
+                if not (exposed if event.key == run.scenario.book.name else event.key in exposed):
+                    yield Violation("needless halt", event.observed_at, event.key, f"{event.rule} outlasts its reset")

@@ -40,11 +40,23 @@ ANSWERS = {
     "no levels": "Want(side, stop=REMOVE, target=REMOVE) if held.side else Want(side, stop_pct=pct, target_pct=pct)",
     "flat": "FLAT",
 }
+COUNTING_ANSWERS = {
+    "quantity": "Want(side, quantity=(1 + dice % 7) * 400 / close, stop_pct=3 * pct)",
+    "half": "Want(held.side / 2, quantity=held.quantity / 2) if held.side else side",
+    "ladder of quantities": """[
+        Want(side, quantity=500 / entry, stop_pct=6 * pct),
+        Want(side, quantity=1_500 / entry, limit=entry - away),
+    ]""",
+    "exit and breakout": "[FLAT, Want(side, trigger=close + away, stop_pct=2 * pct, bars=2)]",
+    "exit and dip": "[FLAT, Want(side, limit=close - away, stop_pct=2 * pct)]",
+    **{name: ANSWERS[name] for name in ("resizing", "either way", "flat")},
+}
+"""Answers with quantities, or with an exit before their entries. They are apart, so known seeds keep their rule."""
 
 
-def random_rule(random: Random, bar_s: int, pct: float) -> Code:
+def random_rule(random: Random, bar_s: int, pct: float, answers: dict[str, str] = ANSWERS) -> Code:
     """Return a rule that jumps between a few of the answers. Its levels are `pct` percent apart."""
-    names = random.sample(list(ANSWERS), random.choice((1, 2, 3, 6)))
+    names = random.sample(list(answers), random.choice((1, 2, 3, 6)))
     side = "LONG if bar.close > mean else SHORT"
     lines = [
         f"n = int(bar.time / {bar_s}) % 9973",
@@ -53,21 +65,21 @@ def random_rule(random: Random, bar_s: int, pct: float) -> Code:
         "entry, rung = held.entry or close, round(held.fraction * 4) if held.side == side else 0",
         "away = side * min(close, entry) * pct / 100",
         f"if dice % 11 < {random.choice((0, 5, 9))}:\n    return last",
-        *(f"if dice // 11 % {len(names)} == {k}:\n    return {ANSWERS[name]}" for k, name in enumerate(names)),
+        *(f"if dice // 11 % {len(names)} == {k}:\n    return {answers[name]}" for k, name in enumerate(names)),
     ]
     return rule_file("\n".join(lines), "held=position, mean=ema(5)")
 
 
-def with_rule(book: Book, random: Random, pct: float) -> Book:
-    code = random_rule(random, book.features.bar_s, pct)
+def with_rule(book: Book, random: Random, pct: float, answers: dict[str, str] = ANSWERS) -> Book:
+    code = random_rule(random, book.features.bar_s, pct, answers)
     exits = replace(book.exits, add_every_atr=None, follow=random.choice(("ticks", "closes")))
     return replace(book, strategy=replace(book.strategy, rule=code), exits=exits)
 
 
-def with_ladders(scenario: Scenario) -> Scenario:
+def with_ladders(scenario: Scenario, answers: dict[str, str] = ANSWERS) -> Scenario:
     """Return a scenario with such a rule."""
     random = Random(f"{scenario.seed}/ladders")
-    return scenario._replace(book=with_rule(scenario.book, random, random.choice((0.05, 0.3, 1.0, 3.0))))
+    return scenario._replace(book=with_rule(scenario.book, random, random.choice((0.05, 0.3, 1.0, 3.0)), answers))
 
 
 def floods(run: Run) -> Iterator[Violation]:
@@ -83,10 +95,9 @@ def floods(run: Run) -> Iterator[Violation]:
 
 
 def false_alarms(run: Run) -> Iterator[Violation]:
-    """Yield what the desk holds against the simulated exchange, which keeps the contract. Only prices may be absurd."""
-    absurd = {each.cause for each in run.events if isinstance(each, AlertRaised) and "the price was" in each.text}
+    """Yield what the desk holds against the simulated exchange, which keeps the contract."""
     for event in run.events:
-        if isinstance(event, BreakerTripped) and event.rule == "invariant" and event.cause not in absurd:
+        if isinstance(event, BreakerTripped) and event.rule == "invariant":
             yield Violation("false alarm", event.observed_at, event.key, event.reason)
         elif isinstance(event, AlertRaised) and ("reconcile" in event.text or "is still open" in event.text):
             yield Violation("false alarm", event.observed_at, event.key, event.text)

@@ -11,8 +11,18 @@ from benchmarks.hostile import all_violations, check_seed, mixed_options
 from quorum.schemas.codec import encode_lines
 from tests.simulation.actions import with_actions
 from tests.simulation.breakers import with_breakers
-from tests.simulation.hostile import RESIZING, RandomModels, Scenario, logged, merged, run, scenario_of, with_restarts
-from tests.simulation.ladders import with_ladders
+from tests.simulation.hostile import (
+    RESIZING,
+    RandomModels,
+    Scenario,
+    logged,
+    merged,
+    run,
+    scenario_of,
+    with_restarts,
+    without_limits,
+)
+from tests.simulation.ladders import COUNTING_ANSWERS, with_ladders
 from tests.simulation.money import with_costs, with_currencies
 from tests.simulation.portfolios import with_portfolio
 from tests.simulation.pretrade import with_checks
@@ -83,6 +93,14 @@ def test_a_book_without_limits_breaks_no_invariant(seed: int) -> None:
 @pytest.mark.parametrize("seed", sorted({*range(sized(15, nightly=500)), *FOUND_WITHOUT_VOTERS}))
 def test_no_strategy_without_voters_breaks_an_invariant(seed: int) -> None:
     assert all_violations(run(unvoted_scenario_of(seed))) == []
+
+
+@pytest.mark.parametrize("seed", range(sized(8, nightly=200)))
+def test_no_rule_with_quantities_or_an_exit_before_its_entry_breaks_an_invariant(seed: int) -> None:
+    scenario = with_ladders(unvoted_scenario_of(5 * seed), COUNTING_ANSWERS)
+    finished = run(without_limits(scenario) if seed % 2 else scenario)
+    assert all_violations(finished) == []
+    assert encode_lines(with_restarts(finished, every=23)) == encode_lines(finished.events)
 
 
 @pytest.mark.parametrize("seed", range(sized(5, nightly=100)))

@@ -296,7 +296,7 @@ def test_endless_resizing_does_not_pile_up_stops() -> None:
         ("Want(LONG, trail_pct=math.nan)", "as its trail_pct"),
         ("Want(FLAT, trigger=90)", "set a `stop`"),
         ("[0.5, 1]", "two positions"),
-        ("[FLAT, Want(1, limit=90)]", "FLAT beside"),
+        ("[FLAT, Want(FLAT, limit=110)]", "FLAT both"),
         ("[Want(LONG, limit=90), Want(SHORT, limit=110)]", "both sides"),
         ("[Want(0.25, limit=95), Want(0.25, limit=90)]", "one position twice"),
         ("[Want(i / 99, limit=99 - i) for i in range(60)]", "60 orders"),

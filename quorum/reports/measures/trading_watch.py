@@ -39,6 +39,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import (
     AT_LIMIT,
+    NO_CASH,
     PASSED,
     PAYMENTS,
     FundingPaid,
@@ -259,7 +260,7 @@ class TradingWatch:
         self.missed += event.reason == PASSED
         self.vetoed += event.reason == VETOED
         self.cut_at_fill += event.reason == AT_LIMIT
-        self.unfinished += event.reason != AT_LIMIT and self._filling.get(event.key) == event.order
+        self.unfinished += event.reason not in (AT_LIMIT, NO_CASH) and self._filling.get(event.key) == event.order
 
     def on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at

@@ -18,6 +18,7 @@ from quorum.agents.common.money import CONTEXT, ZERO, exact, to_step
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import SAME
 from quorum.agents.goals.sizer import is_too_small, whole_lots
+from quorum.agents.risk.cash import FULLY_INVESTED
 from quorum.replay.exchange.costs import Costs, Deal, on_tick
 from quorum.schemas.events.execution import Side
 
@@ -97,31 +98,52 @@ class _Account:
     def orders(self, wanted: float, close: Decimal, *, is_brief: bool) -> list[Decimal]:
         """Return the signed quantities that lead to a position. A brief one is replaced after the next bar."""
         side, is_kept = -1 if wanted < 0 else 1, wanted * self._position > 0
+        if is_kept and abs(wanted - self._position) < SAME:
+            return []
         orders = [-self.held] if self.held and not is_kept else []
-        more = abs(wanted) - abs(self._position) * is_kept
         if wanted:
-            quantity = self._reduction(wanted, close) if is_kept and more < SAME else self._increase(more, close)
+            full = self._full_position(close)
+            size = float(abs(self.held) / full) if is_kept else 0.0
+            more = abs(wanted) - size
+            if more < SAME:
+                quantity = self._reduction(abs(wanted), size, close)
+            else:
+                quantity = whole_lots(self._holding, full * exact(more))
             if is_too_small(self._holding, abs(quantity), close):
                 if is_kept and (is_brief or more < SAME):
+                    self._position = side * size
                     return []
                 raise _UnknownError
             orders.append(side * quantity)
         self._position = wanted
         return orders
 
-    def _increase(self, part: float, close: Decimal) -> Decimal:
+    def _full_position(self, close: Decimal) -> Decimal:
         if (equity := self._equity(close)) <= ZERO:
             raise _UnknownError
-        full = self._risk.order_quantity or equity * self._pct / 100 / (close * self._instrument.multiplier)
-        return whole_lots(self._holding, full * exact(part))
+        return self._risk.order_quantity or equity * self._pct / 100 / (close * self._instrument.multiplier)
 
-    def _reduction(self, wanted: float, close: Decimal) -> Decimal:
+    def _reduction(self, wanted: float, size: float, close: Decimal) -> Decimal:
         instrument, held = self._instrument, abs(self.held)
-        if abs(wanted - self._position) < SAME:
+        if abs(wanted - size) < SAME:
             return ZERO
         least = max(instrument.lot_size, instrument.min_notional / instrument.multiplier / close)
-        part = to_step(held * exact(1.0 - wanted / self._position), instrument.lot_size)
+        part = to_step(held * exact(1.0 - wanted / size), instrument.lot_size)
         return -max(min(part, whole_lots(self._holding, held - least)), ZERO)
+
+    def _paid_for(self, quantity: Decimal, price: Decimal) -> Decimal:
+        """Return the part of an order that fills. A purchase is cut to the cash, unless a loan is wanted."""
+        if quantity <= ZERO or self.held < ZERO or self._position * float(self._pct) / 100 > FULLY_INVESTED:
+            return quantity
+
+        def cost_of(part: Decimal) -> Decimal:
+            notional = part * price * self._instrument.multiplier
+            return notional + self._costs.fee(Deal("buy", part, notional))
+
+        paid_for = self._costs.affordable(quantity, price, self.cash, cost_of)
+        if not paid_for:
+            raise _UnknownError
+        return paid_for
 
     def _equity(self, close: Decimal) -> Decimal:
         return self.cash + self.held * close * self._instrument.multiplier
@@ -135,7 +157,8 @@ class _Account:
         fits = 100 * largest / self._most_pct < self._equity(close) and float(abs(change) / instrument.lot_size) <= lots
         if not (fits and close / MOST_MOVE < price < close * MOST_MOVE):
             raise _UnknownError
-        for each in orders if is_booked else ():
+        for order in orders if is_booked else ():
+            each = self._paid_for(order, price)
             fee = self._costs.fee(Deal(side, abs(each), notional := each * price * instrument.multiplier))
             if each * self.held >= 0:
                 self.average = (self.held * self.average + each * price) / (self.held + each)

@@ -51,6 +51,8 @@ class Terms(NamedTuple):
     min_notional: float
     lot_size: float
     lot_decimals: int
+    may_borrow: bool
+    """Whether a full position is larger than the equity. Otherwise a purchase is cut to the cash."""
 
 
 def _compiled(function: Function) -> Function:
@@ -100,6 +102,25 @@ def _whole_lots(lots: float, terms: Terms) -> int:
 
 
 @_compiled
+def _fee(lots: int, price: int, terms: Terms) -> int:
+    """Return the fee of a fill at a price in ticks, rounded half to even."""
+    steps, rest = divmod(lots * price * terms.fee_numerator, terms.fee_denominator)
+    return (steps + (2 * rest + steps % 2 > terms.fee_denominator)) * terms.fee_step
+
+
+@_compiled
+def _paid_for(lots: int, price: int, cash: int, terms: Terms) -> int:
+    """Return the most of these lots that the cash pays for. Return -1 if floats cannot tell how the exchange rounds."""
+    cost = lots * price * terms.tick_value + _fee(lots, price, terms)
+    if cost <= cash:
+        return lots
+    exactly = float(lots) * cash / cost
+    most = int(exactly * (1 - ERROR))
+    is_certain = most == int(exactly * (1 + ERROR))
+    return most if is_certain and most * price * terms.tick_value + _fee(most, price, terms) <= cash else -1
+
+
+@_compiled
 def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Terms, after: Ints) -> int:
     """Simulate a book's trades in integers. Return the total fees, or -1 if the full engine must run the book.
 
@@ -120,13 +141,19 @@ def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Te
             if lots * unit <= terms.min_notional or largest >= (equity - error) * terms.max_share:
                 return -1
         if turns[n, 1] != turns[n, 3]:
-            for change in (-held, lots * turns[n, 3]):
-                size = abs(float(change)) * fills[n] * max(terms.tick_value, terms.fee_numerator)
-                if max(size, abs(cash), fees) > MAX_UNITS or abs(held) + lots > volumes[n]:
+            size = float(max(abs(held), lots)) * fills[n] * max(terms.tick_value, terms.fee_numerator)
+            if max(size, abs(cash), fees) > MAX_UNITS / 2 or abs(held) + lots > volumes[n]:
+                return -1
+            exit_fee = _fee(abs(held), fills[n], terms)
+            cash += held * fills[n] * terms.tick_value - exit_fee
+
+            if turns[n, 3] > 0 and not terms.may_borrow:
+                lots = _paid_for(lots, fills[n], cash, terms)
+                if lots <= 0:
                     return -1
-                fee, rest = divmod(abs(change) * fills[n] * terms.fee_numerator, terms.fee_denominator)
-                fee = (fee + (2 * rest + fee % 2 > terms.fee_denominator)) * terms.fee_step  # half to even
-                cash, fees = cash - change * fills[n] * terms.tick_value - fee, fees + fee
             held = lots * turns[n, 3]
+            entry_fee = _fee(abs(held), fills[n], terms)
+            cash -= held * fills[n] * terms.tick_value + entry_fee
+            fees += exit_fee + entry_fee
         after[n, 0], after[n, 1] = cash, held
     return fees

@@ -18,6 +18,7 @@ from quorum.agents.breakers.faults import MOST_MOVE
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, Floats, Frame, Ints
 from quorum.agents.common.money import all_exact, divide, exact, multiply
+from quorum.agents.risk.cash import FULLY_INVESTED
 from quorum.agents.series.graph import Input
 from quorum.replay.backtest import Backtest
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
@@ -220,6 +221,7 @@ def _terms(book: Book) -> tuple[Terms, int]:
         min_notional=float(instrument.min_notional) * scale * (1 + ERROR),
         lot_size=float(lot),
         lot_decimals=-int(instrument.lot_size.as_tuple().exponent),
+        may_borrow=(risk.order_pct or 100) / 100 > FULLY_INVESTED,
     )
     return terms, scale
 

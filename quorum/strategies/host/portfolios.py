@@ -177,8 +177,10 @@ class Portfolio:
         weight, most = want.position, self._desk.book.risk.max_position_pct or inf
         if not isfinite(weight):
             return f"is {weight}; return a share of equity, or leave the symbol out"
-        if want.limit or want.trigger or want.minutes:
-            return "has a `limit`, a `trigger` or `minutes`; a weight can only have a stop and a take-profit"
+        if want.limit or want.trigger or want.minutes or want.quantity:
+            return (
+                "has a `limit`, a `trigger`, `minutes` or a `quantity`; a weight can only have a stop and a take-profit"
+            )
         if weight < 0 and not holding.instrument.shortable:
             return f"is {weight:g}, but the instrument is not shortable; set `shortable: true`, or leave it out"
         return f"is {_beyond(abs(weight), 'max_position_pct', most)}" if 100 * abs(weight) > most * ROUNDING else ""

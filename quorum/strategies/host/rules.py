@@ -31,7 +31,7 @@ from quorum.strategies.host.declared_state import declared, has_state
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.history import Histories
 from quorum.strategies.host.inputs import Inputs
-from quorum.strategies.host.wants import MAX_LEGS, checked, leg_of, sizes_up_to
+from quorum.strategies.host.wants import MAX_LEGS, as_fractions, checked, leg_of, sizes_up_to
 
 SAME_TRADE_BARS = 3
 """Number of bars by which a signal may come earlier in the next future, and still begin the same trade."""
@@ -69,6 +69,8 @@ class Memory(Struct):
     turned_at: int = 0
     """When the rule last answered another side, and from which."""
     turned_from: int = 0
+    full_quantity: float | None = None
+    """The quantity that a position of 1 stands for in `standing`, if the rule has asked for quantities."""
 
 
 class Rule:
@@ -216,7 +218,8 @@ class Rule:
         if any(want.at for want in wants):
             last = wants[-1].position
         elif not held:
-            last = next((each.want.position for each in self.memory.standing if not each.reduces), 0.0)
+            entries = (each.want.position for each in self.memory.standing if not each.reduces)
+            last = next(filter(None, entries), 0.0)
         else:
             last = wants[0].position if len(wants) == 1 and wants[0].position * held > 0.0 else held
         self.memory.last = last
@@ -250,14 +253,10 @@ class Rule:
 
     def _restate(self, answer: Any, now: int, price: float) -> Target | None:
         memory = self.memory
-        wants, note = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)], ""
-        if len(wants) > MAX_LEGS:
-            raise AnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
-        for want in wants:
-            if not abs(want.position) <= (most := largest_size(self._desk.limits)):
-                raise AnswerError(
-                    f"the rule returned {want.position} as its position, which must be {sizes_up_to(most)}"
-                )
+        note = ""
+        wants, full_quantity = as_fractions(self._checked(answer))
+        if full_quantity is None and memory.last and any(want.position == memory.last for want in wants):
+            full_quantity = memory.full_quantity  # as in `Want(last, stop=...)`, which must not resize the position
         wants = self._unlocked(wants) if memory.locked else wants
         if memory.locked and not wants:
             return None
@@ -265,6 +264,8 @@ class Rule:
             wants, note = _long_only(wants), NOT_SHORTABLE
         rests = any(want.limit or want.trigger for want in wants)
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
+        is_same &= full_quantity == memory.full_quantity
+        memory.full_quantity = full_quantity
         memory.standing = (
             self._oriented(wants, price or self._holding.market.price) if rests else [*map(Standing, wants)]
         )
@@ -273,13 +274,37 @@ class Rule:
             return None
         side_before = sign(memory.last)
         self._set_last()
-        if has_turned := sign(memory.last) != side_before:
+        has_turned = sign(memory.last) != side_before
+        if has_turned:
             memory.turned_at, memory.turned_from = now, side_before
         minutes = max([want.minutes or 0.0 for want in wants], default=0.0)
-        if has_turned or minutes not in (0.0, memory.minutes):
+        if has_turned or self._leaves_first() or minutes not in (0.0, memory.minutes):
             until = self._holding.clock.after(now, ceil(minutes * NS_PER_MIN)) if minutes else 0
             memory.minutes, memory.until = minutes, min(until, LATEST_NS - 1)
-        return self._target(as_name(wants[0].reason) if wants and wants[0].reason else note)
+        reason = next((as_name(want.reason) for want in wants if want.reason), note)
+        target = self._target(reason)
+        if self._leaves_first():  # the exit is for the present position, and not for the one that the entries open
+            memory.standing = [each for each in memory.standing if each.want.position]
+        return target
+
+    def _checked(self, answer: Any) -> list[Want]:
+        """Return an answer as a list of `Want`s. Raises AnswerError if it is invalid."""
+        wants = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)]
+        if len(wants) > MAX_LEGS:
+            raise AnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
+        most = largest_size(self._desk.limits)
+        for want in wants:
+            if not abs(want.position) <= most:
+                raise AnswerError(
+                    f"the rule returned {want.position} as its position, which must be {sizes_up_to(most)}"
+                )
+        return wants
+
+    def _leaves_first(self) -> bool:
+        """Return whether the answer closes the position at the market, and has entries that wait for a price."""
+        wants = [each.want for each in self.memory.standing]
+        has_exit = any(not (want.position or want.limit or want.at) for want in wants)
+        return has_exit and any(want.limit or want.trigger for want in wants)
 
     def _has_had_auctions(self, now: int) -> bool:
         """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
@@ -326,9 +351,16 @@ class Rule:
         why = f"{why}; {shown}" if why and shown else why or shown
         is_two_sided = {-1, 1} <= {sign(each.want.position) for each in self.memory.standing}  # such as a breakout
         side = "long or short" if is_two_sided else _SIDES[sign(self.memory.last)]
+        if self._leaves_first():
+            side = f"flat, then {side}"
         reason = f"{self._file} wants {side}{': ' if why else ''}{why}"
+        full_quantity = self.memory.full_quantity
         return Target(
-            instrument=self._holding.lead.name, legs=legs, until=self.memory.until, reason=reason[:MAX_NOTE_CHARS]
+            instrument=self._holding.lead.name,
+            legs=legs,
+            until=self.memory.until,
+            reason=reason[:MAX_NOTE_CHARS],
+            full_quantity=full_quantity * shares if full_quantity else None,
         )
 
 
@@ -336,4 +368,6 @@ def _long_only(wants: list[Want]) -> list[Want]:
     """Return an answer with FLAT in place of its short positions."""
     if any(want.at for want in wants):
         return [want if want.position >= 0.0 else Want(0.0, at=want.at) for want in wants]
-    return [want for want in wants if want.position > 0.0] or [Want(0.0)]
+    longs = [want for want in wants if want.position > 0.0]
+    exits = [want for want in wants if not (want.position or want.limit)]
+    return [*exits, *longs] if longs else [Want(0.0)]

@@ -91,9 +91,11 @@ class Statements(Struct):
         own = self.unconfirmed.get(journaled.saw)
         if own is None:
             own = tuple(x for _, x in self._of(name for name, seq in self.unsent.items() if seq <= journaled.saw))
-        ours, theirs = ({(x.instrument, x.legs, x.until) for x in each} for each in (own, journaled.targets))
+        ours, theirs = (
+            {(x.instrument, x.legs, x.until, x.full_quantity) for x in each} for each in (own, journaled.targets)
+        )
         is_same_unit = (journaled.unit, journaled.tolerance_pct) == (self.unit, self.tolerance_pct)
-        differing = sorted({name for name, _, _ in (ours ^ theirs if is_same_unit else ours | theirs)})
+        differing = sorted({name for name, *_ in (ours ^ theirs if is_same_unit else ours | theirs)})
         self.unconfirmed = {saw: each for saw, each in self.unconfirmed.items() if saw > journaled.saw}
         self.unsent = {name: seq for name, seq in self.unsent.items() if seq > journaled.saw}
         self.ahead = {name: each for name, each in self.ahead.items() if each[0] > journaled.saw}

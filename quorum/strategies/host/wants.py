@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import copysign
 from numbers import Real
 from typing import Any
 
@@ -10,7 +11,7 @@ import numpy as np
 from quorum.agents.goals.adoption import PERCENTS
 from quorum.agents.series.define import REMOVE, Want
 from quorum.schemas.events.targets import Leg, Levels
-from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
+from quorum.schemas.fields import MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE
 from quorum.strategies.host.errors import AnswerError
 
 MAX_MINUTES = 10_000_000
@@ -41,7 +42,7 @@ def checked(answer: Any) -> Want:
     if type(answer) is float:
         return Want._make((answer, *_NO_TERMS))
     fields: tuple[Any, ...] = answer if type(answer) is Want else Want(answer)
-    position, *terms, reason, at = fields
+    position, *terms, reason, at, quantity = fields
     if not (isinstance(position, float | Real | np.bool_) and isinstance(reason, str)):
         raise AnswerError(
             f"the strategy returned a {type(position).__name__} that is not a position; return LONG, SHORT, FLAT, a"
@@ -55,10 +56,46 @@ def checked(answer: Any) -> Want:
             ):
                 raise AnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
             terms[n] = float(term)
-    want = Want._make((float(position), *terms, reason, at))
+    want = Want._make((float(position), *terms, reason, at, _checked_quantity(quantity)))
+    if want.quantity == 0.0:  # as when half of one share is rounded down
+        want = want._replace(position=0.0, quantity=None)
     if problem := _contradiction(want):
         raise AnswerError(f"the strategy returned {problem}")
     return want
+
+
+def _checked_quantity(quantity: Any) -> float | None:
+    if quantity is None:
+        return None
+    if not (isinstance(quantity, Real) and (quantity == 0 or MIN_SIZE <= float(quantity) <= MAX_SIZE)):
+        raise AnswerError(
+            f"the strategy returned {quantity} as its quantity, which must be a number of 0 or more; for a short"
+            " position, write Want(SHORT, quantity=...)"
+        )
+    return float(quantity)
+
+
+def as_fractions(wants: list[Want]) -> tuple[list[Want], float | None]:
+    """Return an answer in fractions of a full position, and the quantity of that position if the answer has quantities.
+
+    The largest quantity keeps its `position`, and the others get theirs in proportion. Raises AnswerError if only some
+    of the positions have a quantity.
+    """
+    quantities = [want.quantity for want in wants if want.quantity]
+    if not quantities:
+        return wants, None
+    if any(want.position and not want.quantity for want in wants):
+        raise AnswerError("the rule returned a `quantity` for only some of its positions; give one to all but FLAT")
+
+    most = max(quantities)
+    size = next(abs(want.position) for want in wants if want.quantity == most)
+    fractions = [
+        want._replace(position=copysign(size * (want.quantity / most), want.position), quantity=None)
+        if want.quantity
+        else want
+        for want in wants
+    ]
+    return fractions, min(most / size, MAX_SIZE)
 
 
 def sizes_up_to(most: int) -> str:
@@ -71,6 +108,8 @@ def _contradiction(want: Want) -> str:
         return f'at={want.at!r}; write at="open" or at="close"'
     if (want.stop and want.stop_pct) or (want.take_profit and want.take_profit_pct):
         return "a level both as a price and in percent; give one of them"
+    if want.quantity and not want.position:
+        return "FLAT with a `quantity`; name the side, and the quantity to hold after the trade"
     if want.trigger and not want.position:
         return "FLAT with a `trigger`; to leave at a worse price, set a `stop`"
     if want.bars and (want.bars % 1 or not (want.limit or want.trigger)):

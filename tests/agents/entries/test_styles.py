@@ -144,7 +144,7 @@ def test_a_rejected_post_only_order_is_sent_again_with_the_next_step_and_pauses_
         (pause(1.5), []),
         (kill(1.5), ["sell 25"]),
         (backlog(1.5, 5), []),
-        (rules(1.5, order_pct=5), ["buy 37"]),  # the missing three quarters of 50
+        (rules(1.5, order_pct=5), ["buy 25"]),  # what is missing of 50
         (wants(1.5, "flat"), ["sell 25"]),
         (wants(1.5, "short"), ["sell 25", "sell 100"]),
         (clock(7), []),  # the price is stale
@@ -169,7 +169,8 @@ def test_a_target_ends_the_schedule_and_its_stop_is_not_requested_again() -> Non
 def test_a_fill_that_trips_a_breaker_ends_the_schedule() -> None:
     scene, orders = started("limit")
     step(scene, 2)
-    assert only(CancelRequested, scene.send(filled(orders["entry"], 40.0, "25", 2))).reason == "invariant"
+    answers = scene.send(filled(orders["entry"], 40.0, "25", 2), bar(3, 100.0))
+    assert only(CancelRequested, answers).reason == "invariant"
 
 
 def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:

@@ -117,7 +117,8 @@ export function votesCard({ instruments }) {
       last && h("div.bar", whyLink(last, result(last)), caption(time(last.observed_at))),
       last?.votes && h("div", last.votes.map(vote)),
       signal && signal.id !== last.id && caption("Still in force: ", whyLink(signal, result(signal))),
-      wanted && h("p", whyLink(wanted, `The rule wants ${format.signed(wanted.position)}`), ": ", wanted.reason),
+      wanted && h("div.bar", whyLink(wanted, `The rule wants ${format.signed(wanted.position)}`), caption("since ", time(wanted.observed_at))),
+      wanted?.reason && h("p", "At that time: ", wanted.reason),
     )));
 }
 

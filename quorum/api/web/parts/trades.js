@@ -105,12 +105,12 @@ export function tradeCard(trade, trades, book, entries) {
     const asked = signal && entries.find(({ event }) => event.type === "QuestionAsked" && event.question === signal.event.question);
     const fills = entries.filter(({ event }) => event.type === "OrderFilled" && event.order === order.id);
     return [
+      proposal && h("p", prose(proposal.event.reason)),
       signal && [
         h("p", h("b", signal.sentence)),
         signal.event.votes.map((each) => h("div", vote(each), evidence(find("VerdictGiven", each.verdict)?.event ?? {}))),
       ],
       asked && folded("What the models were shown", shownIn(asked.event)),
-      proposal && h("p", prose(proposal.event.reason)),
       approval && folded(isLimited(approval.event) ? "Risk reduced it" : "Risk approved it", said(approval), evidence(approval.event)),
       h("p", whyLink(order, sentence)),
       [...new Map(fills.map((each) => [each.event.id, each])).values()].slice(0, MAX_FILLS)

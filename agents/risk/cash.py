@@ -1,0 +1,94 @@
+"""Keeps purchases within the book's cash, unless its strategy asks for a loan.
+
+An order's quantity comes from the last price, so a higher price at the fill would borrow the difference. The desk
+cannot know that price. It gives each purchase a `max_cost`, and the venue or the executor cuts the order at the fill.
+Short sales, exits, futures and perpetuals are never cut.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from math import fsum
+
+from quorum.agents.common.money import ZERO, exact
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.sizer import kept
+from quorum.agents.state.trading import Missing
+
+FULLY_INVESTED = 1.000001
+"""Largest sum of weights that asks for no loan. Weights that are meant to add up to 1 seldom do so exactly."""
+
+
+def divide(desk: Desk, entries: list[tuple[Holding, Missing]]) -> None:
+    """Give each purchase among simultaneous entries its share of the cash, in proportion to its notional."""
+    purchases = [(holding, entry) for holding, entry in entries if entry.terms.side > 0 and _is_paid(desk, holding)]
+    if not purchases or is_loan_wanted(desk):
+        return
+
+    cash = expected_cash(desk)
+    for holding, entry in entries:
+        if entry.terms.side < 0 and not (entry.terms.limit or entry.terms.trigger):
+            cash -= _expected_cost(desk, holding, -entry.quantity, entry.leg.price)
+
+    notionals = [entry.quantity * desk.unit(holding, entry.leg.price) for holding, entry in purchases]
+    total = sum(notionals, ZERO)
+    for (_, entry), notional in zip(purchases, notionals, strict=True):
+        entry.max_cost = max(cash, ZERO) * notional / total if total > ZERO else ZERO
+
+
+def is_loan_wanted(desk: Desk) -> bool:
+    """Return whether the wanted long positions add up to more than the equity, and no limit forbids a loan.
+
+    Their sizes count, and not their values: positions that have merely grown ask for nothing.
+    """
+    if desk.limits.min_cash_pct is not None:
+        return False
+    return fsum(_wanted_share(desk, holding) for holding in desk.listed if _is_spot(holding)) > FULLY_INVESTED
+
+
+def _wanted_share(desk: Desk, holding: Holding) -> float:
+    """Return the largest long position that an instrument's goal calls for, as a share of equity."""
+    goal = holding.goal
+    sizes = [leg.size for leg in goal.entries if leg.side > 0]
+    if goal.side > 0 and goal.now is None:
+        sizes.append(kept(holding, 1)[0])
+    size = max(sizes, default=0.0)
+    return size if goal.unit == "weight" else size * desk.order_pct() / 100
+
+
+def expected_cash(desk: Desk) -> Decimal:
+    """Return the cash that is left once the working market orders and resting purchases have filled.
+
+    They count at their expected prices. A future or a perpetual counts with its profit, and not with its notional.
+    """
+    cash = desk.cash()
+    for name in desk.active:
+        holding = desk.holdings[name]
+        if not _is_spot(holding):
+            cash += desk.value(holding)
+            continue
+        for order in holding.orders.working.values():
+            terms = order.terms
+            level = terms.limit or terms.trigger
+            is_purchase = terms.role == "entry" and terms.side > 0
+            if not order.is_canceling and (is_purchase or not level):
+                cash -= _expected_cost(desk, holding, terms.side * order.open, level or exact(holding.market.price))
+    return cash
+
+
+def _expected_cost(desk: Desk, holding: Holding, quantity: Decimal, price: Decimal) -> Decimal:
+    """Return what a signed quantity costs with fees and slippage, in the book's currency; negative for a sale."""
+    if not _is_spot(holding):
+        return ZERO
+    notional = quantity * desk.unit(holding, price)
+    costs = desk.fee(holding, 1 if quantity > ZERO else -1) + exact(desk.book.venue.slippage_bps) / 10_000
+    return notional + abs(notional) * costs
+
+
+def _is_paid(desk: Desk, holding: Holding) -> bool:
+    """Return whether a purchase is paid from the cash. With `foreign_cash: borrow`, a foreign one is always a loan."""
+    return _is_spot(holding) and (desk.rates.exchanges or holding.index not in desk.rates.foreign)
+
+
+def _is_spot(holding: Holding) -> bool:
+    return holding.instrument.kind == "spot"

@@ -35,7 +35,7 @@ class Indicators:
         self._order = order = sorted(range(count), key=graph.instruments.__getitem__)
         self.is_ready = [False] * (len(nodes) * count)
         """By `slot`: whether an indicator's inputs have values for good."""
-        self.values: list[Any] = [_filled(node, node.initial) for node in nodes for _ in order]
+        self.values: list[Any] = [filled(node, node.initial) for node in nodes for _ in order]
         """By `slot`. The settings of the series follow."""
         self.is_member = [True] * count
         self._updates = [
@@ -71,7 +71,7 @@ class Indicators:
                 slot, numbers = self.slot(Input(n), k), array("d", saved[key])
                 if len(numbers) != (1 if node.is_number else len(node.initial)):
                     raise ValueError(f"the saved value of {node.name} has another size")
-                self.values[slot] = _filled(node, numbers[0] if node.is_number else numbers)
+                self.values[slot] = filled(node, numbers[0] if node.is_number else numbers)
                 self.is_ready[slot] = False
 
     def slot(self, series: Input, k: int) -> int:
@@ -140,7 +140,7 @@ class Indicators:
         return n < len(self.nodes) and self.nodes[n].kind == "window"
 
 
-def _filled(node: Node, numbers: Any) -> Any:
+def filled(node: Node, numbers: Any) -> Any:
     """Return a number, or several, in the form in which `values` keeps a node's value."""
     if node.is_number:
         return numbers

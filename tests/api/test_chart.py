@@ -6,6 +6,7 @@ import asyncio
 import json
 import math
 from pathlib import Path
+from shutil import copytree
 from typing import Any
 
 import msgspec
@@ -23,6 +24,7 @@ from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
@@ -58,6 +60,21 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     result = quorum("import", "actions", made / "actions.csv", "--instrument", BTC, "--into", made / "archive")
     assert result.code == 0, result
     return made
+
+
+def test_a_line_has_the_values_that_the_rule_logged_also_after_a_dividend(folder: Path, tmp_path: Path) -> None:
+    copytree(folder / "archive", tmp_path / "archive")
+    (tmp_path / "paid.csv").write_text(f"date,symbol,action,value\n{DAYS[SPLIT + 3]},BTC,dividend,2\n")
+    assert (
+        quorum("import", "actions", tmp_path / "paid.csv", "--instrument", BTC, "--into", tmp_path / "archive").code
+        == 0
+    )
+    timeline = replayed(tmp_path, "rsi_reversion")
+    chart = drawn(timeline)
+    by_time = dict(zip(chart.candles.time_s, chart.lines[0].values, strict=True))
+    answer = timeline.of(PositionWanted)[-1]
+    assert answer.observed_at > timeline.of(ActionApplied)[1].observed_at
+    assert answer.reason.endswith(f"strength {by_time[candle_of(answer.observed_at, 86_400)]:.6g}")
 
 
 def test_an_oscillator_has_its_own_pane_and_the_values_that_the_rule_logged(folder: Path) -> None:

@@ -109,16 +109,17 @@ class Indicators:
                 actions = [x for x in timeline.of(ActionApplied) if x.action == "split"]
                 splits = [(name, *each) for name in read for each in Shares.of(actions, name, 0).splits]
                 ended = [_delisting(each) for each in timeline.of(ActionApplied) if each.action == "delisting"]
+                paid = [_dividend(each, actions) for each in timeline.of(ActionApplied) if each.action == "dividend"]
                 if len(frame):
                     bars, frame = timeframe_of(timeline, self.instrument, self._every_s), without_splits(frame, splits)
-                    await asyncio.to_thread(self._advance, frame, ended, bars, first // NS_PER_S)
+                    await asyncio.to_thread(self._advance, frame, ended + paid, bars, first // NS_PER_S)
             chart.notes += self._notes
             if chart.candles.time_s and self._table.shape[1] > 1:
                 self._add_to(chart)
 
-    def _advance(self, frame: Frame, delistings: list[ActionTaken], timeframe: Timeframe, kept_from_s: int) -> None:
+    def _advance(self, frame: Frame, actions: list[ActionTaken], timeframe: Timeframe, kept_from_s: int) -> None:
         playback, k = self._playback, self._names.index(self.instrument)
-        bars = playback.play(self._pieces(frame), delistings)
+        bars = playback.play(self._pieces(frame), actions)
         rows = ((bar.time, *playback.values(bar)) for bar in bars if bar.instrument == k)
         try:
             new = np.fromiter(rows, np.dtype((np.float64, len(self._table)))).T
@@ -167,6 +168,15 @@ def _follows_from_prices(drawn: Drawn, graph: Graph, every_s: int, timeline: Tim
 def _delisting(applied: ActionApplied) -> ActionTaken:
     at = applied.observed_at
     return ActionTaken(id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="delisting")
+
+
+def _dividend(applied: ActionApplied, splits: list[ActionApplied]) -> ActionTaken:
+    """Return a dividend per share from before all splits, as the rule counts it."""
+    at = applied.observed_at
+    amount = float(applied.price) * (1.0 / applied.factor - 1.0) * Shares.of(splits, applied.key, at + 1).unit
+    return ActionTaken(
+        id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="dividend", per_share=amount
+    )
 
 
 def _add_zones(chart: Chart, name: str, drawn: Drawn, *columns: Floats) -> None:

@@ -11,7 +11,8 @@ from typing import Any, Literal
 from quorum.agents.series.define import Bar, Definition, Function, Series
 from quorum.agents.series.parameters import with_settings
 
-PRICES = "open", "high", "low", "close", "volume"
+OHLC = "open", "high", "low", "close"
+PRICES = *OHLC, "volume"
 DATES = Bar._fields[Bar._fields.index("month") :]
 MISSING = ".missing"
 """Ends the name of a series that is 1 where another column is NaN. A published series has no gaps of its own."""

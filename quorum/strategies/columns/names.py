@@ -10,6 +10,7 @@ POSITIONS = "position", "signal"
 FLAGS = "enter_long", "exit_long", "enter_short", "exit_short"
 VECTORBT = "entries", "exits", "short_entries", "short_exits"
 LEVELS = "stop", "take_profit", "stop_pct", "take_profit_pct", "trail_pct"
+PRICE_LEVELS = "stop", "take_profit", "trail_price"
 FRACTIONS = {"sl_stop": ("stop_pct", 100), "tp_stop": ("take_profit_pct", 100), "stoploss": ("stop_pct", -100)}
 """The levels of vectorbt and freqtrade, each with ours and the factor that leads to it."""
 TERMS = *LEVELS, *FRACTIONS, "trail_price", "sl_trail", "size"

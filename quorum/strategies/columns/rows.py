@@ -13,13 +13,14 @@ from quorum.agents.common.periods import MONTH_S, WEEK_S, first_dates, period_of
 from quorum.agents.desk import Desk
 from quorum.agents.series.bars import TIME
 from quorum.agents.series.dates import date_fields, trading_days
-from quorum.agents.series.graph import Input
+from quorum.agents.series.graph import OWN, Input
 from quorum.agents.series.streaming import Bars, Indicators
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.schemas.zones import DAY_S
-from quorum.strategies.columns.definition import DATES, PRICES, ColumnsDefinition
+from quorum.strategies.columns.definition import DATES, OHLC, PRICES, ColumnsDefinition
 
 MAX_WARM_UP_BARS = 5_000
+_DIVIDENDS = "dividends"
 
 
 class Table(NamedTuple):
@@ -36,19 +37,43 @@ class Table(NamedTuple):
     """With the time from which each may be shown. An earlier column would reveal that it is going to join."""
     has_dates: bool
     """Whether the times stand for dates, which are the same in every time zone."""
+    dividends: dict[str, Floats]
+    """For each column of prices with a dividend, in its shape: the factor that each row applies to all earlier ones."""
 
     def cut(self, lo: int, hi: int) -> Table:
         """Return the rows [lo, hi)."""
         columns, dates = ({name: x[lo:hi] for name, x in each.items()} for each in (self.columns, self.dates))
-        return self._replace(times=self.times[lo:hi], until=self.until[lo:hi], columns=columns, dates=dates)
+        dividends = {name: x[lo:hi] for name, x in self.dividends.items()}
+        times = self.times[lo:hi]
+        return self._replace(times=times, until=self.until[lo:hi], columns=columns, dates=dates, dividends=dividends)
+
+    def adjusted(self, real_row: int = -1) -> Table:
+        """Return the table with its prices adjusted for its dividends, so that those of one row stay as they are."""
+        columns = dict(self.columns)
+        for name, factors in self.dividends.items():
+            later = np.ones_like(factors)
+            later[:-1] = np.cumprod(factors[:0:-1], axis=0)[::-1]
+            columns[name] = columns[name] * (later / later[real_row])
+        return self._replace(columns=columns, dividends={})
+
+    def ex_rows(self) -> list[int]:
+        """Return the rows, other than the first, at which a dividend lowers any earlier prices."""
+        rows = {row for factors in self.dividends.values() for row in np.nonzero(factors != 1.0)[0].tolist()}
+        return sorted(rows - {0})
 
 
 class Rows:
     """Stores the bars that a vectorized strategy reads: a row of prices, time and series per instrument and bar."""
 
     def __init__(
-        self, desk: Desk, definition: ColumnsDefinition, indicators: Indicators, series: Mapping[str, Input]
+        self,
+        desk: Desk,
+        definition: ColumnsDefinition,
+        indicators: Indicators,
+        series: Mapping[str, Input],
+        priced: Mapping[str, int],
     ) -> None:
+        """`priced` has those `series` that are prices, each with the index of their instrument or `OWN`."""
         self._desk, self.definition, self._indicators, self._series = desk, definition, indicators, series
         self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
         self.most = self.most_live if desk.began_at else definition.history
@@ -56,6 +81,9 @@ class Rows:
         self._keys = [*PRICES, "time", *(f"{name} {indicators.graph.keys[x.node]}" for name, x in series.items())]
         self._slots = [[indicators.slot(each, x.index) for each in series.values()] for x in desk.listed]
         self._numbers = [array("d") for _ in desk.listed]
+        self._priced = {**dict.fromkeys(OHLC, OWN), **priced}
+        self._dividends = [array("d") for _ in desk.listed]
+        """By instrument, in pairs: when the first bar after a dividend opened, and the factor for the earlier bars."""
         self.bytes_per_bar = sum(each.itemsize * len(self._keys) for each in self._numbers)
 
     @property
@@ -81,6 +109,31 @@ class Rows:
                 if kept:
                     del numbers[:-kept]
 
+    def note_dividend(self, k: int, time: int, factor: float) -> None:
+        """Note that an instrument's prices before the bar that opens at `time` are to be multiplied by `factor`."""
+        self._dividends[k].extend((time, factor))
+
+    def _factors(self, instruments: Sequence[int], times: Ints) -> Floats | None:
+        """Return the factors of dividends as float64[times, instruments], or None if these instruments had none."""
+        if not any(self._dividends[k] for k in instruments):
+            return None
+        factors = np.ones((len(times) + 1, len(instruments)))  # the extra row takes those after the last time
+        for n, k in enumerate(instruments):
+            noted = self._dividends[k]
+            np.multiply.at(factors[:, n], times.searchsorted(noted[::2]), noted[1::2])
+        return factors[:-1]
+
+    def _with_dividends(self, table: Table, instruments: Sequence[int]) -> Table:
+        """Return a table of these instruments with the dividends for each of its columns of prices."""
+        own = self._factors(instruments, table.times)
+        dividends = {}
+        for name, owner in self._priced.items():
+            factors = own if owner == OWN else self._factors([owner], table.times)
+            if factors is not None:
+                column = table.columns[name]
+                dividends[name] = np.broadcast_to(factors if column.ndim > 1 else factors[:, 0], column.shape)
+        return table._replace(dividends=dividends)
+
     def missing(self, k: int) -> int:
         """Return how many rows an instrument lacks for the strategy's warm-up."""
         return max(self.definition.warm_up - len(self._numbers[k]) // len(self._keys), 0)
@@ -96,6 +149,9 @@ class Rows:
 
     def table(self, k: int, symbol: str) -> Table:
         """Return the stored bars of the instrument with index `k` as a table, under the name `symbol`."""
+        return self._with_dividends(self._table(k, symbol), [k])
+
+    def _table(self, k: int, symbol: str) -> Table:
         columns, times = dict(zip((*PRICES, "time", *self._series), self._columns(k), strict=True)), self.times(k)
         del columns["time"]
         length_s, days = period_of_bars(self._desk.bar_s), trading_days(self._desk.listed[k].calendar)
@@ -103,11 +159,11 @@ class Rows:
         until = times + length_s * (dates["days_to_next_session"].astype(np.int64) if length_s == DAY_S else 1)
         until = until if length_s % MONTH_S else first_dates(until + WEEK_S, MONTH_S)
         has_dates = length_s >= DAY_S and not (times % DAY_S).any()
-        return Table(times, _before_next(until, times), columns, dates, {symbol: -np.inf}, has_dates)
+        return Table(times, _before_next(until, times), columns, dates, {symbol: -np.inf}, has_dates, {})
 
     def panel(self, symbols: Sequence[str]) -> Table:
         """Return the rows of all instruments side by side, in alphabetical order. A missing bar is NaN."""
-        tables = {symbol: self.table(symbols.index(symbol), symbol) for symbol in sorted(symbols)}
+        tables = {symbol: self._table(symbols.index(symbol), symbol) for symbol in sorted(symbols)}
         times = np.unique(np.concatenate([each.times for each in tables.values()]))
         columns = {name: np.full((len(times), len(tables)), np.nan) for name in (*PRICES, *self._series)}
         dates, until = (
@@ -124,21 +180,26 @@ class Rows:
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
         is_hidden, has_dates = self._desk.book.has_members, all(each.has_dates for each in tables.values())
         since = {name: min(x.times[:1], default=np.inf) if is_hidden else -np.inf for name, x in tables.items()}
-        whole = Table(times, _before_next(until, times), columns, dates, since, has_dates)
+        whole = Table(times, _before_next(until, times), columns, dates, since, has_dates, {})
+        whole = self._with_dividends(whole, [symbols.index(symbol) for symbol in tables])
         return whole.cut(-(self.most or 0), len(times))
 
     def _columns(self, k: int) -> Floats:
         return np.array(self._numbers[k]).reshape(-1, len(self._keys)).T
 
     def saved(self, k: int) -> dict[str, bytes]:
-        """Return an instrument's columns as the bytes of their floats."""
-        return {key: column.tobytes() for key, column in zip(self._keys, self._columns(k), strict=True)}
+        """Return an instrument's columns, and any dividends, as the bytes of their floats."""
+        saved = {key: column.tobytes() for key, column in zip(self._keys, self._columns(k), strict=True)}
+        if self._dividends[k]:
+            saved[_DIVIDENDS] = self._dividends[k].tobytes()
+        return saved
 
     def restore(self, k: int, saved: Mapping[str, bytes]) -> None:
         """Replace an instrument's rows. A column that an edit has added is NaN. Raises ValueError if sizes differ."""
         unknown = np.full_like(np.frombuffer(saved.get("time", b"")), np.nan)
         rows = np.column_stack([np.frombuffer(saved[key]) if key in saved else unknown for key in self._keys])
         self._numbers[k] = array("d", rows[-(self.most or 0) :].tobytes())
+        self._dividends[k] = array("d", saved.get(_DIVIDENDS, b""))
 
 
 def _before_next(until: Ints, times: Ints) -> Ints:

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from copy import copy
-from math import inf, isnan
+from itertools import pairwise
+from math import ceil, inf, isnan
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple, cast
@@ -31,8 +32,8 @@ from quorum.schemas.events.targets import Target
 from quorum.strategies.columns.answers import Answer, ColumnsError, carried, looks_like_signals, signal_of, weights_of
 from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
 from quorum.strategies.columns.frames import Frames, library_of
-from quorum.strategies.columns.look_ahead import Truncations
-from quorum.strategies.columns.names import FLAGS, LEVELS
+from quorum.strategies.columns.look_ahead import NOISE, Truncations
+from quorum.strategies.columns.names import FLAGS, LEVELS, PRICE_LEVELS
 from quorum.strategies.columns.rows import Rows, Table
 from quorum.strategies.host.errors import AnswerError, as_book_error, locate
 from quorum.strategies.host.inputs import Inputs, SavedInputs
@@ -43,6 +44,8 @@ from quorum.strategies.host.rules import ENDS_OF_A_TRADE, Rule
 
 ALL = -1
 """Stands for an instrument's index where a function returns weights."""
+SCALES_TRIED = 4
+"""Number of days, evenly spread, at whose real prices a function is tried to see whether their scale matters."""
 
 
 class Foreseen(NamedTuple):
@@ -84,11 +87,12 @@ class Columns:
             for k in asked:
                 name, table = "" if is_wide else f" of {listed[k].name}", self._table(rows, k)
                 if len(table.times):
-                    answer = self._tested(table, max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS))
+                    cuts = max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS)
+                    answer = self._as_of_each_row(table, _standing(self._tested(table.adjusted(), cuts)))
                     shown = range(len(listed)) if is_wide else [k]
                     counts = [(n, rows.times(n).searchsorted(table.times, "right")) for n in shown]
                     row_at = {time: row for row, time in enumerate(table.times.tolist())}
-                    self.foreseen[k] = Foreseen(table, _standing(answer), rows, row_at, counts)
+                    self.foreseen[k] = Foreseen(table, answer, rows, row_at, counts)
                     if is_wide and looks_like_signals(answer):
                         self.doubted.add("weights")
         except ColumnsError as error:
@@ -124,6 +128,35 @@ class Columns:
                     self.doubted.add("history")
         return truncations.whole
 
+    def _as_of_each_row(self, table: Table, whole: Answer) -> Answer:
+        """Return each row's answer on the prices as they were adjusted on its day. `whole` knows all dividends."""
+        ex_rows = table.ex_rows()
+        if not ex_rows:
+            return whole
+
+        with catch_warnings(action="ignore"):  # as in `_tested`
+            # Later dividends only change the scale of a row's prices. Most functions give the same answer at any scale.
+            starts = [0, *ex_rows[:-1]]
+            tried = starts[:: ceil(len(starts) / SCALES_TRIED)]
+            scaled = (_standing(self._compute(table.adjusted(row))) for row in tried)
+            has_prices = not self.definition.weights and not whole.keys().isdisjoint(PRICE_LEVELS)
+            if not has_prices and all(_are_close(whole, each) for each in scaled):
+                return whole
+
+            # The others are called once for each stretch between two dividends.
+            answer = {name: column.copy() for name, column in whole.items()}
+            first = int(np.append(np.nan_to_num([*whole.values()]).any(axis=0), True).argmax())
+            for lo, hi in pairwise([0, *ex_rows]):
+                try:
+                    part = _standing(self._compute(table.cut(0, hi).adjusted()))
+                except Exception:
+                    if hi > first:
+                        raise
+                    continue  # it has too few bars, and with more it wants nothing here
+                for name, column in answer.items():
+                    column[lo:hi] = part[name][lo:] if name in part else np.nan
+        return answer
+
     def answer(self, k: int, time: int) -> tuple[Answer, Ints, int]:
         """Return a vectorized strategy's output up to the bar at `time`, the times of its rows, and that bar's row.
 
@@ -136,7 +169,7 @@ class Columns:
             del self.foreseen[k]
         table = self._table(self.rows, k)
         try:
-            return _standing(self._compute(table)), table.times, len(table.times) - 1
+            return _standing(self._compute(table.adjusted())), table.times, len(table.times) - 1
         except ColumnsError as error:
             raise AnswerError(str(error)) from None
 
@@ -170,6 +203,11 @@ class Columns:
         for column in answer.values():
             column[: definition.warm_up - 1] = np.nan
         return answer
+
+
+def _are_close(one: Answer, other: Answer) -> bool:
+    """Return whether two answers differ by no more than rounding."""
+    return one.keys() == other.keys() and all(np.allclose(one[x], other[x], NOISE, NOISE, equal_nan=True) for x in one)
 
 
 def _standing(answer: Answer) -> Answer:

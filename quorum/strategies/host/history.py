@@ -45,7 +45,7 @@ class History:
     """The latest closed bars of one instrument, oldest first, as a rule receives them from `history(n)`.
 
     Each column is a read-only NumPy array of float64 with one value per bar. Early in a run there may be fewer than `n`
-    bars, so check `len(past)`.
+    bars, so check `len(past)`. The newest bar has its real prices, and earlier ones are adjusted for dividends.
 
     Attributes:
         open: First prices.
@@ -103,6 +103,11 @@ class History:
         self._end += 1
         if self._most and len(self) > self._most:
             self._start += 1
+
+    def adjust(self, factor: float) -> None:
+        """Multiply the prices of all bars for a dividend. Columns that were already returned do not change."""
+        self._table = self._table.copy()
+        self._table[: COLUMNS.index("volume")] *= factor
 
     def saved(self) -> bytes:
         """Return the stored bars as raw float64 bytes, for `restore`."""

@@ -1,6 +1,7 @@
 """Keeps everything that a strategy's parameters ask for up to date: indicators, history, series and the position.
 
-A strategy sees prices per share as of its start, so a split makes no jump in any of these.
+A strategy sees prices per share as of its start, so a split makes no jump in any of these. A dividend
+lowers the earlier prices, so that a change in price is a total return while the newest price stays real.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from functools import cache
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.money import CONTEXT
@@ -33,6 +35,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.columns.rows import Rows
+from quorum.strategies.host.dividends import Dividend, adjust_indicators, owner_of, price_nodes
 from quorum.strategies.host.history import Histories, history
 from quorum.strategies.host.moments import Closed, Moments, Waiting
 from quorum.strategies.host.published import Published
@@ -73,6 +76,7 @@ class Learned(Struct, array_like=True):
     history: dict[int, bytes] = {}
     rows: dict[str, bytes] = {}
     """Those of a strategy over columns, by column."""
+    dividend: Dividend | None = None
 
 
 class SavedInputs(Struct):
@@ -116,7 +120,9 @@ class Inputs:
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
         self.indicators, self.published = Indicators(graph), Published(desk, graph.series)
-        self.rows = Rows(desk, parameters.columns, self.indicators, columns) if parameters.columns else None
+        self._price_nodes = price_nodes(graph.nodes)
+        priced = {name: owner_of(x, self._price_nodes) for name, x in columns.items() if x.node in self._price_nodes}
+        self.rows = Rows(desk, parameters.columns, self.indicators, columns, priced) if parameters.columns else None
         self.moments = Moments(
             desk, (x for x in desk.listed if self.is_aligned or (is_portfolio and x.instrument.traded))
         )
@@ -126,6 +132,8 @@ class Inputs:
         self._forming: list[dict[int, Candle | None]] = [{} for _ in names]
         self._dividends: list[tuple[str, float, int]] = []
         """Instrument and amount of those that have come after a bar which is still waiting, and that bar's start."""
+        self._due: dict[int, Dividend] = {}
+        """By instrument, the dividend for which the earlier prices are not yet adjusted."""
         self._estimate: tuple[object, list[int]] | None = None
         """What `bars_needed` was last estimated from, and the result. A live book asks at every bar."""
 
@@ -209,6 +217,8 @@ class Inputs:
                 self._last[k] = seen if seen.start == last.start else last
                 continue
             self._last[k] = seen
+            if k in self._due:
+                self._adjust_past(k, seen)
             bars.append((0, k, self._makers[0][k].make(seen, k)))
             if len(self._makers) > 1:
                 self._extend_longer(holding, seen, overdue, bars)
@@ -223,7 +233,7 @@ class Inputs:
     def are_in_step(self) -> bool:
         """Whether the first instrument's next bars need no adjustment, and can be passed straight to `update`."""
         last, is_plain = self._last[0], self.shares[0] == 1.0 and not self._follows_members
-        return is_plain and last is not None and last.end == self.desk.listed[0].market.closed_until
+        return is_plain and not self._due and last is not None and last.end == self.desk.listed[0].market.closed_until
 
     def note_last(self, bar: Bar) -> Candle:
         """Record the last of several bars that were passed straight to `update`, and return it as a `Candle`."""
@@ -317,10 +327,33 @@ class Inputs:
         holding, values = self.desk.holdings[instrument], self.indicators.values
         k, forming = holding.index, holding.market.forming
         last = forming.of_shares(self.shares[k]) if forming else self._last[k]
-        if (dividends := self.graph.dividends) and last and amount < last.close:
+        if not last or amount >= last.close:
+            return
+        volume = last.volume if forming else 0.0
+        earlier = self._due[k].factor if k in self._due else 1.0
+        self._due[k] = Dividend(earlier * (last.close - amount) / last.close, last.close, volume)
+
+        if dividends := self.graph.dividends:
             before = values[slot := self.indicators.slot(dividends, k)]
             due = before.due * last.close / (last.close - amount)
-            values[slot] = Reinvested(before.shares, due, last.close, last.volume if forming else 0.0)
+            values[slot] = Reinvested(before.shares, due, last.close, volume)
+
+    def _adjust_past(self, k: int, bar: Candle) -> None:
+        """Lower the prices before this bar for a dividend, unless the bar only repeats the last of them."""
+        factor, close, volume = self._due[k]
+        if bar.close == close and bar.volume in (0.0, volume):
+            return
+        del self._due[k]
+
+        adjust_indicators(self.indicators, self._price_nodes, k, factor)
+        for length_s, longer in self._forming[k].items():
+            if longer:
+                self._forming[k][length_s] = replace(longer.of_shares(factor), volume=longer.volume)
+        for each in self.histories:
+            if self.symbols[k] in each:
+                each[self.symbols[k]].adjust(factor)
+        if self.rows:
+            self.rows.note_dividend(k, bar.start, factor)
 
     def follow_roll(self, old: int, new: int, spread: float) -> None:
         """Carry a position's peak price and age over a futures roll, from the instrument index `old` to `new`.
@@ -355,6 +388,7 @@ class Inputs:
             forming=self._forming[k],
             history={self.graph.timeframes[self.timeframe]: longest.saved()} if longest else {},
             rows=self.rows.saved(k) if self.rows else {},
+            dividend=self._due.get(k),
         )
 
     def restore(self, saved: SavedInputs) -> None:
@@ -377,6 +411,9 @@ class Inputs:
         self._forming[k] = {
             length_s: bar for length_s, bar in learned.forming.items() if length_s in self.graph.timeframes
         }
+        self._due.pop(k, None)
+        if learned.dividend:
+            self._due[k] = learned.dividend
         if self.rows:
             self.rows.restore(k, learned.rows)
         if bars := learned.history.get(self.graph.timeframes[self.timeframe]):

@@ -100,4 +100,5 @@ def _joined(inputs: Inputs, past: Learned, own: Learned) -> Learned:
         forming=own.forming | {length_s: bar for length_s, bar in past.forming.items() if bar and bar.end > now_s},
         history=past.history,
         rows=past.rows,
+        dividend=past.dividend,
     )

@@ -22,6 +22,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.storage.book.files import read_settings
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.replay.fake_run import START, FakeRun, book_of
 
 BTC, HOUR = "BTC/USD@test", 60 * NS_PER_MIN
@@ -141,3 +142,15 @@ def test_every_table_of_a_replay_adds_up(remembers: bool, tmp_path: Path) -> Non
     assert len(api.Run(tmp_path).attribution) == sum(map(len, found["by"].values()))
     assert "Holding time" in quorum("explain", tmp_path, "--by", "holding").out
     assert "the choices are: source" in refusal("explain", tmp_path, "--by", "moon")
+
+
+def test_explain_has_one_figure_for_each_cost_and_no_table_that_says_nothing(tmp_path: Path) -> None:
+    import_bars(tmp_path, "ACME@us", dates("2024-01-08", 8, weekdays=True), [100, 104, 101, 107, 103, 109, 102, 108])
+    summary_of(write_book(tmp_path, ["ACME@us"], "FLAT if last else LONG", venue={"taker_bps": 10}))
+
+    lines = quorum("explain", tmp_path / "run", "--code", tmp_path / "rule.py").out.lower().splitlines()
+    shown = [line.split()[0] for line in lines if line.startswith(" ") and line.strip()]
+    assert [shown.count(name) for name in ("fees", "delay", "execution")] == [1, 1, 1]
+    assert not {"model", "regime", "instrument", "side", "hour", "funding"} & set(shown)
+    assert "fees" in quorum("explain", tmp_path / "run", "--by", "source").out
+    assert "long" in quorum("explain", tmp_path / "run", "--by", "side").out

@@ -64,8 +64,8 @@ def explain(
     rounding to lots, fees, spread and slippage, delay, limits, breakers and the models' votes. This takes up to 8
     backtests, and calls no model.
 
-    The profit is then split into market, timing, sizing and costs, and by model, instrument, regime, side, holding time
-    and hour. Each table adds up to the change in equity.
+    The profit is then split into market, timing, sizing and execution, and by model, instrument, regime, side, holding
+    time and hour, where the trades differ in these. Each table adds up to the change in equity.
 
     The more backtests you run on the same data, the better the best one looks by chance alone. Quorum therefore counts
     your backtests, in a file that QUORUM_TRIAL_LOG can name. It compares the run, or the best row of a sweep, with what
@@ -103,9 +103,10 @@ def explain(
     if not frictions:
         refuse_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
     verdict = choice.verdict(other_trials)
-    profit = _attribution(folder, by) if is_run else None
+    keys = _tables(by or [])
     earned = _earnings(folder, archive, workers, keep) if voters else None
     steps, obstacle = _frictions(folder, session, archive, code or []) if frictions else (None, None)
+    profit = _attribution(folder, keys, is_whole=as_json, is_itemized=steps is None) if is_run else None
     if as_json:
         tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned}
         print_json({"judged": choice.chosen.name, **tables, "luck": verdict})
@@ -155,16 +156,26 @@ def _print_frictions(found: Frictions | None, obstacle: str | None) -> None:
         say(f"The frictions cannot be shown: {obstacle}.")
 
 
-def _attribution(run: Path, by: list[str] | None) -> Attribution:
+def _tables(by: list[str]) -> list[str]:
+    from quorum.reports.pages.attribution import TITLES
+
+    return [one_of(TITLES, key, "table") for key in by]
+
+
+def _attribution(run: Path, keys: list[str], *, is_whole: bool, is_itemized: bool) -> Attribution:
+    """Split a run's profit. With `is_whole`, tables and rows that say nothing are kept, for a program to read."""
     from msgspec.structs import replace
 
-    from quorum.reports.pages.attribution import TITLES, attribute
+    from quorum.reports.pages.attribution import attribute, informative
     from quorum.reports.pages.compare import Finished
 
-    keys = [one_of(TITLES, key, "table") for key in by or TITLES]
     finished = Finished.read(run)
     found = attribute(finished.results())
-    return replace(found, by={key: found.by[key] for key in keys}, notes=[*finished.caveats, *found.notes])
+    if is_whole:
+        found = replace(found, by={key: found.by[key] for key in keys or found.by})
+    else:
+        found = informative(found, keys, is_itemized=is_itemized)
+    return replace(found, notes=[*finished.caveats, *found.notes])
 
 
 def _print_profit(found: Attribution) -> None:
@@ -182,7 +193,9 @@ def _print_profit(found: Attribution) -> None:
             bar = f"{'█' * -length:>{BAR_CHARS}}│{'█' * length}"
             rows.append((f"  {part.name}", f"{part.trades:,}" if part.trades else "", signed(part.pnl), bar))
         rows.append(())
-    print_table(("", "Trades", found.currency), [*rows, (Text("Each adds up to", "bold"), "", signed(found.profit))])
+    if rows:
+        total = Text("Each adds up to", "bold"), "", signed(found.profit)
+        print_table(("", "Trades", found.currency), [*rows, total])
     say(*found.notes, "")
 
 

@@ -39,6 +39,19 @@ TITLES = {
 Groups = tuple[tuple[str, ...], str, str, str, str, str]
 """Where a round trip belongs in each table after the first. Its models share it equally."""
 UNEXPLAINED = "unexplained"
+EXECUTION = "execution"
+_OF_EXECUTION = "fees", "slippage", "rounding", "delay", "funding"
+_SOURCES = {
+    "market": "Market: what the same trades would earn at random times, all at one size.",
+    "timing": "Timing: what the real entries and exits added.",
+    "sizing": "Sizing: what the real sizes, adds and partial exits added.",
+    "rounding": "Rounding: what it cost to round fill prices to the tick size.",
+    "delay": (
+        "Delay: how far prices moved between a decision or a trigger and its fill, such as overnight. At a real venue,"
+        " that counts as slippage."
+    ),
+    EXECUTION: "Execution: what these trades paid or gained in being carried out; `--by source` itemizes it.",
+}
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -66,6 +79,28 @@ def attribute(results: Results) -> Attribution:
         for trip in results.trading.trips():
             parts.count(trip)
         return parts.attribution()
+
+
+def informative(found: Attribution, asked: Sequence[str] = (), *, is_itemized: bool = True) -> Attribution:
+    """Return the tables that were `asked` for, or else those that split the trades, without sources that are 0.
+
+    Unless `is_itemized`, the costs are one row. That is for a page whose table of frictions already has figures for
+    them, which differ because they include compounding and changed trades.
+    """
+    by = {key: found.by[key] for key in asked}
+    if not asked:
+        splits = {key: parts for key, parts in found.by.items() if sum(bool(part.trades) for part in parts) > 1}
+        by = {"source": found.by["source"], **splits}
+
+    if "source" in by:
+        sums = defaultdict[str, Decimal](Decimal)
+        for part in by["source"]:
+            name = EXECUTION if part.name in _OF_EXECUTION and not is_itemized else part.name
+            sums[name] = total((sums[name], part.pnl))
+        by["source"] = [Part(name, pnl, None) for name, pnl in sums.items() if pnl]
+
+    by = {key: parts for key, parts in by.items() if parts}
+    return Attribution(found.currency, found.profit, by, list(_notes(by)))
 
 
 class Parts:
@@ -111,17 +146,14 @@ def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Dec
 
 
 def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
-    names = {key: {part.name for part in parts} for key, parts in by.items()}
-    yield (
-        "Market: what the same trades would earn at random times, all at one size. Timing: what the real entries and"
-        " exits added. Sizing: what the real sizes, adds and partial exits added. Fees, slippage, rounding to the"
-        " tick size and funding are the costs. Delay: how far prices moved between a decision or a trigger and its"
-        " fill, such as overnight. At a real venue, that counts as slippage."
-    )
-    yield (
-        "Groups are after costs, with open positions at the last price. Some group always does best by chance, so test"
-        " a filter on other data before you use it."
-    )
+    names = {key: {part.name for part in by.get(key, ())} for key in TITLES}
+    if meanings := [meaning for name, meaning in _SOURCES.items() if name in names["source"]]:
+        yield " ".join(meanings)
+    if by.keys() - {"source"}:
+        yield (
+            "Groups are after costs, with open positions at the last price. Some group always does best by chance, so"
+            " test a filter on other data before you use it."
+        )
     if names["model"] - {NO_VOTE, NOT_LOGGED}:
         yield (
             "Models share the entries that they voted for before the quorum was complete."

@@ -33,7 +33,7 @@ from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS
 from quorum.reports.measures.trades import Change
-from quorum.reports.pages.attribution import TITLES, Attribution
+from quorum.reports.pages.attribution import TITLES, Attribution, informative
 from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
@@ -243,7 +243,7 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
         "texts": texts,
         "lessons": lessons_section(run, results.book),
         "candidates": rollout_section(run, results.book),
-        "attribution": attribution,
+        "attribution": informative(attribution),
         "weights": weights_section(results, rebalances, attribution),
         "attribution_titles": TITLES,
         "alerts": read_alerts(run),

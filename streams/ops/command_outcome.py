@@ -7,6 +7,7 @@ from typing import Literal
 
 import msgspec
 
+from quorum.reports.explain.reasons import because
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import (
     BookChangeRequested,
@@ -78,7 +79,7 @@ class Outcome(msgspec.Struct, frozen=True):
                 granted[each.id] = f"nothing is traded until a person confirms {each.id}"
             elif isinstance(each, TradeRejected):
                 verdict = "does not allow" if isinstance(event, TradeRequested) else "no longer allows"
-                refused = f"risk {verdict} the trade: {each.reason}{f' ({each.limit})' if each.limit else ''}"
+                refused = f"risk {verdict} the trade: {because(each.reason, each.limit)}"
         if not granted:
             return msgspec.structs.replace(self, refused=refused, is_undecided=not refused)
         return msgspec.structs.replace(self, decided="; ".join(filter(None, (*granted.values(), refused))))

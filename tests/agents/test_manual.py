@@ -231,7 +231,7 @@ def test_new_settings_keep_a_manual_position_unless_they_forbid_it(is_allowed: b
 def test_the_operator_reads_what_risk_decided() -> None:
     scene = risk_scene(manual_trades=True, max_position_pct=5.0)
     for command, expected in (
-        (request(1, "flat"), "refused: risk does not allow the trade: already flat"),
+        (request(1, "flat"), "refused: risk does not allow the trade: the position is already flat"),
         (request(1, "short", needs_confirmation=True), "nothing is traded until a person confirms"),
         (request(1, "long"), "buy 50 to open, cut by max_position_pct (request "),  # also rejects the waiting one
     ):

@@ -150,7 +150,7 @@ def test_a_run_without_trades_explains_why(tmp_path: Path) -> None:
     assert result.code == 0
     assert re.search(r"will not trade: its largest order is worth 20,000.00 USD, .* less than 90,000.00", result.err)
     assert result.err.count("\n") == 1
-    assert re.search(r"No trade was made: \d+ entries were refused .*too small min_notional\)", result.out)
+    assert re.search(r"No trade was made: \d+ entries were refused .*too small \(min_notional\)", result.out)
 
 
 # Output folder

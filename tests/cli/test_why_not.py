@@ -16,7 +16,7 @@ def test_a_run_and_its_file_give_the_same_answer(tmp_path: Path, monkeypatch: py
     monkeypatch.setenv("QUORUM_RISK_MAX_ORDERS_PER_DAY", "1")
     assert quorum("replay", BOOK, "--out", tmp_path, "--no-report").code == 0
     answer = quorum("why", tmp_path).out
-    assert "risk.max_orders_per_day is 1, found 1: needed fewer entries that day, or a limit of 2 or more" in answer
+    assert "risk.max_orders_per_day is 1, measured 1: needed fewer entries that day, or a limit of 2 or more" in answer
     assert "The last price is" not in answer
     assert quorum("why", BOOK).out.startswith(answer)
 

@@ -104,7 +104,7 @@ def test_a_client_that_obeys_a_tweet_causes_no_order(kafka: Kafka, server: Serve
                 answers[tool] = trader.call("call_tool", server="main/venue", tool=tool, arguments=arguments)
         assert proposed in answers["get_account"]["open_orders"]
         assert answers["get_orderbook"]["asks"][0][0] == 101
-        assert answers["cancel_order"]["detail"] == "Nothing was traded: withdrawn."
+        assert answers["cancel_order"]["detail"].startswith("Nothing was traded: withdrawn (by ")
         assert answers["set_leverage"]["status"] == "proposed"
         command = "`quorum control limits btc max_exposure_pct=50 --reason WHY`"
         wait_for(lambda: command in str(server.client().get("/api/v1/inbox").json()["alerts"]))

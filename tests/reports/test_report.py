@@ -172,7 +172,7 @@ def test_lists_rejections_breakers_texts_and_models(page: Page) -> None:
     text = words(page)
     for expected in (
         "Proposal to go long",
-        "breaker (drawdown, 11.2)",
+        "the drawdown breaker is open (drawdown: 11.2)",
         "The drawdown breaker tripped at 11.2 %",
         "until 2017-01-02 05:00:00",
         "was reset (cooldown)",

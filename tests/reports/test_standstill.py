@@ -108,11 +108,11 @@ def test_a_run_that_stops_between_two_marks_is_not_measured_up_to_the_next(tmp_p
         ({30: TRIPPED, 31: (BreakerReset, {"rule": "drawdown", "reason": "operator"})}, None),
         (
             dict.fromkeys((40, 50, 60), REFUSED),
-            "since then 3 entries were refused and none approved (3 too small min_notional)",
+            "since then 3 entries were refused and none approved, because the order is too small (min_notional)",
         ),
         (
             dict.fromkeys((98, 99), REFUSED),
-            "since then 2 entries were refused and none approved (2 too small min_notional)",
+            "since then 2 entries were refused and none approved, because the order is too small (min_notional)",
         ),
         ({40: (TradeRejected, REFUSED[1] | {"reason": "already flat", "limit": ""})}, None),
     ],
@@ -179,9 +179,12 @@ def reached(action: str) -> Observation:
         (reached("BUY"), "3 votes were BUY or SELL, but the rule agreed with none before it expired;"),
         (
             (TradeRejected, REFUSED[1] | {"limit": "lot_size"}),
-            f"3 {NONE_APPROVED} (3 too small lot_size); change cash or instruments.lot_size.",
+            f"3 {NONE_APPROVED}, because the order is too small (lot_size); change cash or instruments.lot_size.",
         ),
-        (REFUSED, f"3 {NONE_APPROVED} (3 too small min_notional); change instruments.min_notional."),
+        (
+            REFUSED,
+            f"3 {NONE_APPROVED}, because the order is too small (min_notional); change instruments.min_notional.",
+        ),
     ],
 )
 def test_a_run_without_trades_reports_why_and_what_to_change(event: Observation, why: str, tmp_path: Path) -> None:

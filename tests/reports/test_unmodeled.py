@@ -285,7 +285,7 @@ def test_entries_that_a_passing_breaker_refused_are_counted(tmp_path: Path) -> N
     import_bars(tmp_path, "A/USD@us", dates("2024-04-01", 12), range(100, 88, -1))
     breakers = {"max_losing_streak": 2, "cooldown_min": 2880}
     summary = summary_of(write_book(tmp_path, ["A/USD@us"], "FLAT if last else LONG", breakers=breakers))
-    assert "refused (breakers.max_losing_streak)" in str(summary["caveats"])
+    assert "is open (breakers.max_losing_streak)" in str(summary["caveats"])
 
 
 @pytest.mark.parametrize(

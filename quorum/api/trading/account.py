@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from quorum.agents.common.money import ZERO, exact, to_cent
 from quorum.api.trading.views import Account, Order, OrderStatus, Position, Quote, Ticker, VenueOrder
+from quorum.reports.explain.checks import describe_rejection
 from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S, Event
@@ -140,8 +141,7 @@ def order_of(timeline: Timeline, request: TradeRequested) -> Order:
     approvals = {each.id: each for each in since(TradeApproved) if each.request == request.id}
     rejection = next((each for each in since(TradeRejected) if each.request == request.id), None)
     if rejection and not approvals:
-        limit = f" ({rejection.limit} {rejection.limit_value}".rstrip() + ")" if rejection.limit else ""
-        return order(status="rejected", detail=f"Nothing was traded: {rejection.reason}{limit}.")
+        return order(status="rejected", detail=f"Nothing was traded: {describe_rejection(rejection)}.")
     if approvals:
         sent = [each for each in since(OrderRequested) if each.approval in approvals and each.role in ("entry", "exit")]
         legs = [venue_order(timeline, each, each.limit_price) for each in sent]

@@ -10,7 +10,8 @@ from msgspec.structs import asdict
 
 from quorum.agents.state.track_record import accuracy_of
 from quorum.agents.state.voting import takes_side
-from quorum.display.formats import in_full, moment, number, percent, price, signed, span
+from quorum.display.formats import moment, number, percent, price, signed, span
+from quorum.reports.explain.checks import describe_rejection
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
@@ -96,6 +97,10 @@ def _words(name: str) -> str:
     return name.replace("_", " ")
 
 
+def _with_article(noun: str) -> str:
+    return f"an {noun}" if noun[0] in "aeiou" else f"a {noun}"
+
+
 def describe_vote(vote: decisions.Vote) -> str:
     """Return how one voter was counted."""
     if vote.failure or not vote.verdict:
@@ -111,7 +116,7 @@ def _verdict(e: verdicts.VerdictGiven) -> str:
 
 
 def _proposal(e: decisions.TradeProposed) -> str:
-    what = f"for a {_words(e.exit_kind)}" if e.exit_kind else "to add" if e.adds else f"to go {e.target}"
+    what = f"for {_with_article(_words(e.exit_kind))}" if e.exit_kind else "to add" if e.adds else f"to go {e.target}"
     return f"Proposal {what} in {e.instrument} at {price(e.price)}: {e.reason}"
 
 
@@ -128,16 +133,8 @@ def describe_route(route: decisions.Route) -> str:
     return f"{venue_of(route.instrument)}: {route.excluded or cost}"
 
 
-def describe_check(e: decisions.Checked | decisions.TradeRejected) -> str:
-    """Return a check's limit and what it measured, after the reason if it failed."""
-    found = e.value and f"{'the price is' if e.limit == 'tick_size' else 'measured'} {in_full(e.value)}"
-    details = [f"{e.limit} is {in_full(e.limit_value)}", found] if e.limit_value else [e.limit, e.value]
-    detail = ", ".join(filter(None, details))
-    return f"{e.reason} ({detail})" if e.reason and detail else e.reason or detail
-
-
 def _rejection(e: decisions.TradeRejected) -> str:
-    return f"Risk rejected a trade in {e.instrument}: {'; '.join(map(describe_check, e.checks)) or describe_check(e)}"
+    return f"Risk rejected a trade in {e.instrument}: {describe_rejection(e)}"
 
 
 def _confirmation(e: decisions.ConfirmationRequested) -> str:
@@ -230,6 +227,23 @@ def _scaled(e: PortfolioScaled) -> str:
     )
 
 
+def _action_taken(e: ActionTaken) -> str:
+    happened = {
+        "dividend": f"paid a dividend of {e.per_share:g} per share",
+        "split": f"split each share into {e.per_share:g}",
+        "rename": f"was renamed to {e.symbol}",
+        "delisting": f"was delisted at {e.per_share:g} per share" if e.per_share else "was delisted",
+        "bankruptcy": "went bankrupt",
+    }
+    return f"{e.key} {happened[e.action]}"
+
+
+def _action_applied(e: ActionApplied) -> str:
+    if e.action == "dividend":
+        return f"A dividend on {e.held:f} {e.key} changed the cash by {signed(e.cash)}"
+    return f"A {e.action} turned {e.held:f} {e.key} into {e.quantity:f} and {signed(e.cash)} in cash"
+
+
 _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     market.BarClosed: lambda e: f"{e.key} closed at {price(e.close)} (low {price(e.low)}, high {price(e.high)})",
     market.TradeTicked: lambda e: f"{e.key} traded at {price(e.price)}",
@@ -299,10 +313,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderFilled: _fill,
     SeriesPublished: lambda e: f"The series {e.name} of {e.key} was {e.reading:g}",
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
-    ActionTaken: lambda e: (
-        f"{e.key} had a {e.action}" + f" of {e.per_share:g}" * bool(e.per_share) + (e.symbol and f" to {e.symbol}")
-    ),
-    ActionApplied: lambda e: f"A {e.action} turned {e.held:f} {e.key} into {e.quantity:f} and {signed(e.cash)} in cash",
+    ActionTaken: _action_taken,
+    ActionApplied: _action_applied,
     execution.FundingPaid: lambda e: (
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))}"
         f" of {e.reason or 'funding'} on {e.currency or e.key}"

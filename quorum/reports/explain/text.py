@@ -10,9 +10,9 @@ import msgspec
 from quorum.agents.common.money import FINEST_TICK
 from quorum.connectors.models.prompts import WITH_RESULTS
 from quorum.display.formats import in_full, moment, span
+from quorum.reports.explain.checks import describe_check
 from quorum.reports.explain.describe import (
     describe,
-    describe_check,
     describe_neighbour,
     describe_route,
     describe_target,
@@ -125,9 +125,7 @@ def _miss_lines(miss: Miss) -> Iterator[str]:
     yield f"  {moment(miss.at)}{off}{f', and {miss.count - 1:,} more like it' if miss.count > 1 else ''}"
     yield f"    {one_line(miss.sentence)}"
     for lack in miss.shortfalls:
-        limit = f"{lack.limit} is {in_full(lack.limit_value)}" if lack.limit_value else lack.limit
-        facts = ", ".join(filter(None, (limit, lack.value and f"found {in_full(lack.value)}")))
-        yield "    " + one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
+        yield "    " + one_line(f"{lack.found}: needed {lack.needed}" if lack.found else f"needed {lack.needed}")
     yield from (f"      {trade}" for trade in miss.similar)
 
 

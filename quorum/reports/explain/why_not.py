@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from quorum.agents.common.calendar import calendar_of
 from quorum.agents.common.rejections import RETRY_S, When, proposed_again
 from quorum.display.formats import moment, span
+from quorum.reports.explain.checks import checks_of, findings, is_remainder
 from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
 from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline
@@ -380,6 +381,8 @@ class Shortfall(msgspec.Struct, frozen=True):
     value: str = ""
     off_pct: float | None = None
     """Distance of the value from the limit, in percent of the limit; null if they cannot be compared."""
+    found: str = ""
+    """The limit and the value, in words."""
 
 
 class Miss(msgspec.Struct, frozen=True):
@@ -449,19 +452,28 @@ def _shortfalls(timeline: Timeline, first: int, last: int) -> Iterator[tuple[Eve
 
 
 def _of_refusal(timeline: Timeline, event: TradeRejected) -> list[Shortfall]:
-    only = Checked(limit=event.limit, limit_value=event.limit_value, value=event.value, reason=event.reason)
     found: dict[str, Shortfall] = {}
-    for check in event.checks or (only,):
+    for check in checks_of(event):
         lack = _of_breaker(timeline, event, check) if check.reason == "breaker" else _compared(check)
-        if check == only and event.reason == "too small" and event.limit != "min_notional":
-            lack = replace(_as_logged(only), value="")  # the log has the notional that was left, which is another unit
+        if is_remainder(check, event):
+            lack = lack if check.limit == "min_notional" else replace(_as_logged(check), value="")
+            lack = replace(lack, found=findings(check, lack.limit, event))
         found.setdefault(lack.limit or lack.needed, lack)
     return list(found.values())
 
 
 def _as_logged(check: Checked) -> Shortfall:
     needed = NEEDS.get(check.reason, f"no “{check.reason}”")
-    return Shortfall(needed, setting_of(check.limit) or check.limit, check.limit_value, check.value)
+    if check.limit == "backlog":
+        needed = "the book to catch up with its backlog"
+    limit = setting_of(check.limit) or check.limit
+    return Shortfall(needed, limit, check.limit_value, check.value, found=findings(check, limit))
+
+
+def _short_of(needed: str, setting: str, limit: float, value: float) -> Shortfall:
+    """Return the shortfall of a number against a setting."""
+    check = Checked(limit=setting, limit_value=f"{limit:g}", value=f"{value:g}")
+    return Shortfall(needed, setting, check.limit_value, check.value, _off_pct(limit, value), findings(check, setting))
 
 
 def _compared(check: Checked) -> Shortfall:
@@ -487,7 +499,7 @@ def _of_breaker(timeline: Timeline, event: TradeRejected, check: Checked) -> Sho
         if setting_of(trip.rule) == lack.limit and trip.key in (event.book, event.instrument) and not trip.reason:
             reset, value = lack.needed if trip.until else NEEDS["paused"], max([trip.value, *measured])
             needed = f"{reset}, or a limit above {value:g}, which may have tripped later"
-            return Shortfall(needed, lack.limit, f"{trip.limit:g}", f"{value:g}", _off_pct(trip.limit, value))
+            return _short_of(needed, lack.limit, trip.limit, value)
     return lack
 
 
@@ -504,12 +516,14 @@ def _of_vote(timeline: Timeline, book: Book, event: ConsensusFailed | ConsensusR
     action, confidences = max(backers.items(), key=lambda item: len(item[1]))
     if len(confidences) >= agree and (weakest := sorted(confidences)[-agree]) < least:
         needed = f"more confidence in {action}, or a limit of {weakest:g} or less"
-        return [Shortfall(needed, "consensus.min_confidence", f"{least:g}", f"{weakest:g}", _off_pct(least, weakest))]
+        return [_short_of(needed, "consensus.min_confidence", least, weakest)]
     count = sum(vote.action == action for vote in event.votes)
     if count >= agree:
-        return [Shortfall(f"models with more weight to vote {action}", "consensus.weights", book.consensus.weights)]
+        needed = f"models with more weight to vote {action}"
+        weights = book.consensus.weights
+        return [Shortfall(needed, "consensus.weights", weights, found=f"consensus.weights is {weights}")]
     needed = f"{agree - count} more of the models to vote {action}"
-    return [Shortfall(needed, "consensus.agree", str(agree), str(count), _off_pct(agree, count))] if count else []
+    return [_short_of(needed, "consensus.agree", agree, count)] if count else []
 
 
 def _off_pct(limit: float, value: float) -> float | None:

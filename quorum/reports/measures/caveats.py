@@ -245,7 +245,7 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
             " counts against it until its exit has filled, and simultaneous entries share the room."
         )
     for reason, count in watch.denied.items() if watch.has_traded else ():
-        yield f"Entries and wider stops that risk refused ({setting_of(reason) or reason}): {count:,}."
+        yield f"Entries and wider stops that risk refused because {reason}: {count:,}."
     if (model := model_of(book)) and model.files:
         yield (
             f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"

@@ -16,6 +16,7 @@ import msgspec
 from quorum.agents.common.money import plain, quantize
 from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.state.voting import takes_side
+from quorum.reports.explain.reasons import is_limit
 from quorum.reports.measures.calibration import Calibration
 from quorum.schemas.base import E, Event
 from quorum.schemas.events import control, decisions
@@ -187,7 +188,7 @@ class Decisions:
             self.risk.clamped += any(clamp.limit not in SCALINGS for clamp in event.clamps)
 
     def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
-        _count(self.risk.rejected, f"{event.reason}: {event.limit}" if event.limit else event.reason)
+        _count(self.risk.rejected, f"{event.reason}: {event.limit}" if is_limit(event.limit) else event.reason)
         _list(self.refusals, event)
 
     def on_breaker(self, event: decisions.BreakerTripped | decisions.BreakerReset) -> None:

@@ -19,6 +19,7 @@ from quorum.agents.common.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, W
 from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.display.formats import iso, moment
+from quorum.reports.explain.reasons import because
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.surprises import Surprises
 from quorum.reports.projection import Projection
@@ -298,7 +299,7 @@ class TradingWatch:
     def on_trade_rejected(self, event: TradeRejected) -> None:
         when = proposed_again(event.reason)
         if event.adds or (event.limit and when not in (When.EXIT, When.NOT_REFUSED)):
-            self.denied[event.limit or event.reason] += 1
+            self.denied[because(event.reason, event.limit)] += 1
         if when is When.EXIT and self._weights:
             self.waited, self._has_waited = self.waited + (not self._has_waited), True
             return
@@ -307,7 +308,7 @@ class TradingWatch:
         if not self.refused:
             self._refused_from = event.observed_at
         self.refused[event.reason, event.limit] += 1
-        self.holdings[event.instrument].refused[f"{event.reason} {event.limit}".strip()] += 1
+        self.holdings[event.instrument].refused[because(event.reason, event.limit)] += 1
 
     def _halts(self) -> Iterator[_Halt]:
         """Yield the halts that forbid new risk until an operator lifts them."""
@@ -380,12 +381,14 @@ class TradingWatch:
 
     def refusals(self) -> str:
         """Return how many entries were refused, and why."""
-        most = [(" ".join(why).strip(), count) for why, count in self.refused.most_common(REASONS_NAMED)]
+        most = [(because(*why), count) for why, count in self.refused.most_common(REASONS_NAMED)]
         if self.refused.total() == 1:
-            return f"the only entry was refused ({most[0][0]})"
-        reasons = ", ".join(f"{count:,} {why}" for why, count in most)
+            return f"the only entry was refused because {most[0][0]}"
+        if len(most) == 1:
+            return f"{most[0][1]:,} entries were refused and none approved, because {most[0][0]}"
+        reasons = ", ".join(f"{count:,} because {why}" for why, count in most)
         more = ", and others" if len(self.refused) > REASONS_NAMED else ""
-        return f"{self.refused.total():,} entries were refused and none approved ({reasons}{more})"
+        return f"{self.refused.total():,} entries were refused and none approved, {reasons}{more}"
 
     def derivatives(self, book: Book) -> Derivatives | msgspec.UnsetType:
         """Return the totals of funding, liquidations and settlements, or `UNSET` if the book trades only spot."""

@@ -269,7 +269,7 @@ def _why_untraded(market: _Market) -> str:
     if market.holdings.approved_at:
         return "no order was filled; check its volume"
     if market.holdings.refused:
-        return f"its entries were refused: {market.holdings.refused.most_common(1)[0][0]}"
+        return f"its entries were refused because {market.holdings.refused.most_common(1)[0][0]}"
     is_coarse = len(market.at) > 1 and np.diff(market.at).min() >= 2 * market.step_ns
     return "its prices are further apart than features.bar_s" if is_coarse else ""
 

@@ -99,9 +99,7 @@ export function whyNotCard({ instruments, misses }, isNamed) {
       setting && [h("code.soft", setting), " "],
       event && whyLink(event, "Why?"),
     );
-  const lack = ({ limit, limit_value, value, needed }) =>
-    [limit && h("code.soft", limit), limit_value && ` is ${limit_value}`, value && `, found ${value}`,
-      limit ? ": needed " : "Needed ", prose(needed), ". "];
+  const lack = ({ found, needed }) => ["Needed ", prose(needed), found && ` (${found})`, ". "];
   const miss = ({ instrument, at, event, shortfalls }) =>
     h("p", whyLink(event, time(at)), " ", isNamed && [name(instrument), " "], shortfalls.map(lack));
   const nearest = misses.length > 0 && h("div.group", h("h3", "Nearest misses"), misses.slice(0, MAX_MISSES).map(miss));

@@ -85,7 +85,8 @@ def goals_of(book: str, market: Market, closes: Closes, votes: Sequence[Consensu
     def gain(instrument: str, end: int, bars: int) -> float:
         prices = closes[instrument]
         first, *_, last = [each for each in prices if each <= end][-bars - 1 :]
-        return prices[last] * market.shares(instrument, last) / (prices[first] * market.shares(instrument, first)) - 1
+        worth = {x: prices[x] * market.shares(instrument, x) * market.reinvested(instrument, x) for x in (first, last)}
+        return worth[last] / worth[first] - 1
 
     ends = [bar.end for bar in market.grid]
     if book == "news":

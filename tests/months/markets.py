@@ -83,6 +83,15 @@ class Market:
         splits = (x for x in self.actions if isinstance(x, Split) and x.instrument == name)
         return float(np.prod([each.new / each.old for each in splits if time_on(each.ex_date) <= at]))
 
+    def reinvested(self, name: str, at: int) -> float:
+        """Return by what the dividends up to a time have multiplied a holding, if each was reinvested."""
+        growth = 1.0
+        for each in self.actions:
+            if isinstance(each, Dividend) and each.instrument == name and time_on(each.ex_date) < at:
+                for before in [bar for bar in self.bars[name] if bar.closes < time_on(each.ex_date)][-1:]:
+                    growth *= before.close / (before.close - float(each.amount))
+        return growth
+
     def write_archive(self, folder: Path) -> None:
         """Write what a download afterwards would find."""
         fundings = () if self.has_stocks else range(self.start, self.end, FUNDING_NS)

@@ -1,6 +1,6 @@
 """Takes real price files through `import`, `new` and `replay`, and compares the final equity with a plain loop's.
 
-    python -m benchmarks.real_series [NAME ...]
+    python -m benchmarks.real_series [--caveats] [NAME ...]
 
 The rule is long with all equity while the close is above its mean of 50 bars, and trades at the next open at no cost.
 A purchase is cut to the cash there is.
@@ -16,20 +16,25 @@ lots changed. Exits with 1 if a result is off by more than 0.1 %, or if a file i
 
 600036.SH (+59.8 %) gets the dividends and bonus shares that its `pre_close` shows, which the loop ignores.
 
+With `--caveats`, the rule runs with the default costs instead, and the caveats of each series are printed and counted
+by kind. Each should be true of its file, and change what a reader believes or does.
+
 It reads the real data, and the clones that `python -m tests.clones` lists.
 """
 
 from __future__ import annotations
 
 import csv
+import re
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from statistics import fmean
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from zipfile import ZipFile
 
 import orjson
@@ -147,22 +152,22 @@ def plain_loop(bars: list[Bar], cash: float, lot: float) -> float:
     return cash + held * closes[-1]
 
 
-def replayed(series: Series | Export, folder: Path) -> tuple[float, float, float]:
-    """Return Quorum's first and final equity, and its lot size."""
+def replayed(series: Series | Export, folder: Path, settings: Iterable[str]) -> tuple[dict[str, Any], float]:
+    """Return the summary of Quorum's run, and its lot size."""
     name = Path(series.path).name
     (folder / name).write_text(series.read())
     (folder / "rule.py").write_text(RULE)
     for command in (
         ["import", name, *series.options.split()],
         ["new", "book.yaml", "--rule", "rule.py"],
-        ["replay", "book.yaml", "--out", "run", "--no-report", *(f"--set={each}" for each in NO_COSTS)],
+        ["replay", "book.yaml", "--out", "run", "--no-report", *(f"--set={each}" for each in settings)],
     ):
         program = [sys.executable, "-m", "quorum.cli", *command]
         done = subprocess.run(program, cwd=folder, input="", capture_output=True, text=True, check=False)  # noqa: S603
         if done.returncode:
             raise ChildProcessError(done.stderr.strip())
     summary, book = (orjson.loads((folder / "run" / name).read_text()) for name in ("summary.json", "book.json"))
-    return summary["start_equity"], summary["end_equity"], float(book["instruments"][0]["lot_size"])
+    return summary, float(book["instruments"][0]["lot_size"])
 
 
 def is_right(name: str) -> bool:
@@ -170,10 +175,12 @@ def is_right(name: str) -> bool:
     series = SERIES[name]
     try:
         with TemporaryDirectory() as folder:
-            cash, ours, lot = replayed(series, Path(folder))
+            summary, lot = replayed(series, Path(folder), NO_COSTS)
     except (OSError, pytest.skip.Exception) as error:
         print(f"{name:10} NOT RUN: {error}")
         return False
+    cash = summary["start_equity"]
+    ours = summary["end_equity"]
     bars = series.bars()
     right, lowest = plain_loop(bars, cash, lot * series.multiplier), min(bar.close for bar in bars)
     off_pct, lots_pct = (ours / right - 1) * 100, (right / plain_loop(bars, cash, 1e-9) - 1) * 100
@@ -181,7 +188,30 @@ def is_right(name: str) -> bool:
     return abs(off_pct) <= TOLERANCE_PCT
 
 
+def kind_of(caveat: str) -> str:
+    """Return the first words of a caveat, without its instrument and figures."""
+    words = re.sub(r"\(.*?\)|\S+@\S+|\S*\d\S*|\b[A-Z]{3,4}\b|[:,]", "", caveat).split()
+    return " ".join(words[:5])
+
+
+def count_caveats(names: Iterable[str]) -> None:
+    """Print the caveats of each series with the default settings, and how many there are of each kind."""
+    kinds = Counter[str]()
+    for name in names:
+        with TemporaryDirectory() as folder:
+            summary, _ = replayed(SERIES[name], Path(folder), ())
+        for caveat in summary["caveats"]:
+            print(f"{name:10} {caveat}")
+            kinds[kind_of(caveat)] += 1
+    for kind, count in kinds.most_common():
+        print(f"{count:4} {kind} ...")
+    print(f"{kinds.total():4} caveats")
+
+
 if __name__ == "__main__":
+    if sys.argv[1:2] == ["--caveats"]:
+        count_caveats(sys.argv[2:] or SERIES)
+        sys.exit()
     print(f"{'':10} {'bars':>6} {'lowest':>9} {'Quorum':>16} {'plain loop':>16} {'off %':>9} {'lots %':>7}")
     verdicts = [is_right(name) for name in sys.argv[1:] or SERIES]
     print(f"{sum(verdicts)} of {len(verdicts)} within {TOLERANCE_PCT} %")

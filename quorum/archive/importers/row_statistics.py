@@ -128,7 +128,13 @@ def _follow_splits(table: pa.Table) -> Mask:
 
 
 def _is_crash(bars: pa.Table) -> bool:
-    """Return whether the last bar is unusually wide or busy, or locked at a limit. A split leaves trading as it was."""
+    """Return whether the last bar is unusually wide or busy, locked at a limit, or wins back half of its gap.
+
+    A split leaves trading as it was.
+    """
+    before, close = bars["close"].to_numpy()[-2:]
+    if close > (before + bars["open"][-1].as_py()) / 2:
+        return True
     ranges, volumes = bars["high"].to_numpy() / bars["low"].to_numpy() - 1, bars["volume"].to_numpy()
     usual_range = float(np.median(ranges[:-1]))
     is_wide = ranges[-1] > max(CRASH_FACTOR * usual_range, OVERNIGHT_MOVE)

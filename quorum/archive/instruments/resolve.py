@@ -280,4 +280,6 @@ def _volume(facts: Facts, sample: Sample | None) -> Facts:
         return {"volume": kind.implying(NONE, "an index has none of its own")}
     if kind.value == "forex":
         return assumed("no vendor sees the whole market", volume="ticks")
+    if kind.value == "crypto" and value_of(facts, "prices") == "unadjusted":
+        return assumed("a coin with an adjusted close is Yahoo's, which counts money", volume="notional")
     return assumed("shares, coins or contracts", volume="units")

@@ -174,6 +174,7 @@ class Run:
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
         if past:
             facts["warm_up"] = msgspec.to_builtins(past.used(is_enough=engine.warmed))
+        facts |= {} if settings.frame_caveats is None else {"frame_caveats": settings.frame_caveats}
         facts["timing"] = timing(engine.seq, time.perf_counter() - began)
         if isinstance(log, NoLog):
             if log.started_at is None:

@@ -18,6 +18,7 @@ from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
+from quorum.reports.measures.frame_terms import caveat_for_frames
 from quorum.reports.measures.routine import by_importance, digest
 from quorum.research.alternatives import build_alternative, read_vary, suffix_of
 from quorum.research.books import BookLike, Location, changed_settings
@@ -117,12 +118,12 @@ def replay(
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
     report = bars is None if report is None else report
-    running = Replay(built, Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report))
+    settings = Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report, frame_caveats=caveats)
+    running = Replay(built, settings)
     _warn(running.cautions())
     if (ended := run_with_progress(running)).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")
     run = Run(_renamed(folder, built.name, ended.log_sha256) if out is None and callable(rule) else folder, naming)
-    run.caveats = (*caveats, *run.caveats)
     _warn((*running.unanswered, *run.caveats))
     return run
 
@@ -203,7 +204,8 @@ def sweep(
     if out is None and callable(rule):
         folder = _renamed(folder, f"{built.name}-sweep", (folder / TABLE).read_bytes())
     swept = Sweep(folder, outcomes, verdict)
-    swept.caveats = by_importance(*caveats, *swept.caveats)
+    if caveats is not None:
+        swept.caveats = by_importance(*map(caveat_for_frames, (*caveats, *swept.caveats)))
     _warn(swept.caveats)
     return swept
 
@@ -223,7 +225,8 @@ class _Prepared(NamedTuple):
     settings: dict[str, Any]
     path: Path
     archive: Location | None
-    caveats: list[str]
+    caveats: tuple[str, ...] | None
+    """None without frames."""
     naming: Naming | None
 
 
@@ -241,7 +244,7 @@ def _prepared(
 ) -> _Prepared:
     """Save any frames. Return what to replay."""
     if given.bars is None and not (given.followed or given.series):
-        return _Prepared(*changed_settings(book, rule, params, changes, archive), archive, [], None)
+        return _Prepared(*changed_settings(book, rule, params, changes, archive), archive, None, None)
     if given.bars is None or archive is not None:
         raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
     if len(given.followed) + (rule is not None) > 1:
@@ -260,7 +263,7 @@ def _prepared(
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
     archive = frames.saved()
     return _Prepared(
-        *changed_settings(frames.book, rule, params, changes, archive), archive, frames.caveats, frames.naming()
+        *changed_settings(frames.book, rule, params, changes, archive), archive, tuple(frames.caveats), frames.naming()
     )
 
 

@@ -33,7 +33,7 @@ from quorum.reports.pages.tables import (
     TIME,
     Columns,
     attributes,
-    numbered_trades,
+    valued_trades,
 )
 from quorum.reports.pages.tear_sheet import remarks_of
 from quorum.reports.pages.voter_earnings import Row
@@ -110,10 +110,12 @@ class Run(Displayed):
         """One row per round trip: a position from its first fill until it is flat or reversed.
 
         The columns are `number`, `instrument`, `side`, `opened_at`, `closed_at`, `holding_s`, `quantity`,
-        `entry_price`, `exit_price`, `gross_pnl`, `fees`, `funding`, `net_pnl`, `return_pct`, `entry_reason`,
-        `exit_reason`, `entry_order_ids` and `exit_order_ids`. `net_pnl` is null while the position is open.
+        `entry_price`, `exit_price`, `gross_pnl`, `fees`, `funding`, `net_pnl`, `open_pnl`, `return_pct`,
+        `entry_reason`, `exit_reason`, `entry_order_ids` and `exit_order_ids`. While the position is open, `net_pnl` is
+        null, and `open_pnl` is its profit so far, at the last price and after fees.
         """
-        return Table.of(ROUND_TRIPS, numbered_trades(self._results.trading.trips()))
+        trading = self._results.trading
+        return Table.of(ROUND_TRIPS, valued_trades(trading.trips(), trading, self._results.prices))
 
     @cached_property
     def fills(self) -> Table:
@@ -264,8 +266,7 @@ class Run(Displayed):
             chart: str | Html = Sketch(self._times, *(self._marks[x].to_numpy() for x in ("equity", "buy_and_hold")))
         except ArchiveError as error:  # the summary is still worth showing
             chart = str(error)
-        remarks = remarks_of(summary)
-        return title, *remarks.caveats, *remarks.other_caveats, *summary.notes, chart, self.metrics
+        return title, *self.caveats, *remarks_of(summary).assumptions, chart, self.metrics
 
     def _growth(self) -> Growth:
         return Growth.of(self.folder.name, self._days, self.returns["return"].to_numpy())

@@ -69,6 +69,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     missed_series: dict[str, int] = {}
     doubted_columns: list[str] = []
     warm_up: WarmUp | None = None
+    frame_caveats: list[str] | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
     unused: dict[str, list[str]] = {}
@@ -301,6 +302,10 @@ class Repeated:
             self._trusted.append(
                 "whether the strategy had enough earlier data, and which of its series ended early or came late"
             )
+        if stated.run.frame_caveats is not None:
+            facts["frame_caveats"] = stated.run.frame_caveats
+        if stated.run.frame_caveats:
+            self._trusted.append("the caveats about the frames that were passed")
         coverage = self._gateway.covered(stated.run.coverage)
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")

@@ -530,6 +530,7 @@ class Listing:
             quantity = self._take_volume(quantity, request.side, moment)
         elif moment.kind == BAR and 0 < moment.values[4] < 10 * float(quantity) and self._instrument.has_volume:
             self.held.outsized += 1
+            self.held.first_at = {"outsized": moment.last_at} | self.held.first_at
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
@@ -595,6 +596,7 @@ class Listing:
             return wanted
         if most < wanted and not order.has_waited:
             order.has_waited, held.waits = True, held.waits | {obstacle: held.waits.get(obstacle, 0) + 1}
+            held.first_at = {obstacle: moment.last_at, **held.first_at}
         return min(wanted, most)
 
     def _day_of(self, hit: Hit, moment: Moment) -> int:

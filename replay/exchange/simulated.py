@@ -119,6 +119,7 @@ class SimulatedExchange:
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
             "waits": {name: each.waits for name, each in held.items() if each.waits},
+            "first_at": {name: each.first_at for name, each in held.items() if each.first_at},
         }
         return {name: fact for name, fact in facts.items() if fact}
 

@@ -165,6 +165,8 @@ class Held(Position, kw_only=True):
     """Number of fills of more than a tenth of their bar's volume, if the book has no cap on that."""
     guessed_trails: int = 0
     """Number of bars in which the result of a stop that follows ticks rests on the assumed path."""
+    first_at: dict[str, int] = msgspec.field(default_factory=dict)
+    """Time of the first row that counted in `waits`, by obstacle, or as "outsized". It is replaced, never changed."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Assign a position change to the entries (lots) that it affects. A reduction hits `entry`, then the oldest."""

@@ -56,7 +56,7 @@ def test_nothing_limits_a_position(source: str, changes: dict[str, Any], return_
 @pytest.mark.parametrize(
     ("changes", "caveat"),
     [
-        ({"cash": 10**11}, "more than a tenth of their bar's volume: 2."),
+        ({"cash": 10**11}, "more than a tenth of their bar's volume: 2 (first in A/USD@x on 2024-01-03)."),
         ({"instruments": [{"id": A, "kind": "perpetual"}], "risk": {"order_pct": 200}}, "leverage kept smaller"),
         ({"risk": {"sizing": "risk_per_trade", "risk_per_trade_pct": 50}}, "risk.order_pct kept smaller"),
     ],

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import pytest
 
 import quorum
@@ -125,7 +124,6 @@ def test_a_resting_entry_that_grows_stays_one_order(term: str, price: int, low: 
         ({"rule": always(trail_pct=0.03)}, "Every stop began within"),
         ({"rule": always(take_profit_pct=0.1)}, "Every take-profit began within"),
         ({"signal": UP, "venue": {"taker_bps": 0.001}}, "basis points"),
-        ({"bars": ONE.mul(1.05 ** np.arange(len(ONE)), axis=0), "signal": UP}, "larger or smaller than intended"),
         ({"weights": -100.0 * UP}, "no equity is left"),
         ({"weights": 60.0 * UP}, "for 60 %, write 0.6"),
     ],

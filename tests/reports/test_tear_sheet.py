@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.measures.routine import NO_CARRY, most_important
+from quorum.reports.measures.routine import FREE_SHORTS, most_important
 from quorum.reports.pages.tear_sheet import read_tear_sheet
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, write_book
@@ -18,7 +18,7 @@ def test_a_grave_caveat_is_never_folded_away_and_a_routine_one_always_is() -> No
     grave, plain = [f"Run {n}: its result is too good." for n in range(4)], ["One.", "Two.", "Three."]
     assert most_important([*plain, *grave]) == (grave, plain)
     assert most_important([*plain, grave[0]]) == ([grave[0], *plain[:2]], plain[2:])
-    assert most_important([NO_CARRY, plain[0]]) == (plain[:1], [NO_CARRY])
+    assert most_important([FREE_SHORTS, plain[0]]) == (plain[:1], [FREE_SHORTS])
 
 
 @pytest.mark.slow

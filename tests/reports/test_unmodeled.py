@@ -119,6 +119,13 @@ def test_other_splits_are_named(tmp_path: Path, name: str, times: list[str], bar
     assert caveat(write_book(tmp_path, [name], features={"bar_s": bar_days * 86_400}), "a split").startswith(name)
 
 
+def test_a_gap_that_closes_on_the_same_day_is_no_split(tmp_path: Path) -> None:
+    prices = ["100,100,80,100"] * 6 + ["80,100,80,100"] + ["100,100,80,100"] * 3
+    rows = "".join(f"{at},{bar},1e9\n" for at, bar in zip(WEEKDAYS, prices, strict=True))
+    import_text(tmp_path, STOCK, f"date,open,high,low,close,volume\n{rows}")
+    assert summary_of(write_book(tmp_path, [STOCK]))["caveats"] == []
+
+
 @pytest.mark.parametrize(
     ("side", "volume", "is_stuck"), [("LONG", 0, True), ("SHORT", 100, True), ("LONG", 4e3, False)]
 )
@@ -198,9 +205,57 @@ def test_a_sweep_has_the_caveats_of_its_runs(tmp_path: Path) -> None:
     assert " ".join((printed.out + printed.err).split()).count(f"{STOCK} (2024-03-12): the price jumps") == 1
 
 
-def test_a_stock_held_for_long_is_said_to_pay_no_dividends(tmp_path: Path) -> None:
-    import_bars(tmp_path, STOCK, dates("2024-03-04", 30, weekdays=True), FLAT * 3)
-    assert caveat(write_book(tmp_path, [STOCK]), "no dividends").startswith(STOCK)
+@pytest.mark.parametrize(
+    ("name", "define", "said_in"),
+    [
+        (STOCK, "prices=raw", ["caveats"]),
+        (STOCK, "kind=stock", ["notes"]),
+        (STOCK, "prices=adjusted", []),
+        ("EUR/USD@fx", "kind=forex", []),
+        ("IBOVESPA@file", "currency=USD", []),
+        (COIN, "currency=USD", []),
+    ],
+)
+def test_missing_dividends_are_a_caveat_only_if_prices_are_known_to_lack_them(
+    tmp_path: Path, name: str, define: str, said_in: list[str]
+) -> None:
+    import_bars(tmp_path, name, dates("2024-03-04", 30, weekdays=True), FLAT * 3, "--define", define)
+    summary = summary_of(write_book(tmp_path, [name], periods_per_year=252))
+    assert [place for place in ("caveats", "notes") if "dividends" in str(summary[place])] == said_in
+
+
+@pytest.mark.parametrize("swap_pct", [0, -1])
+def test_a_short_currency_pair_borrows_nothing_but_may_lack_a_swap(tmp_path: Path, swap_pct: int) -> None:
+    import_bars(tmp_path, "EUR/USD@fx", dates("2024-03-04", 30, weekdays=True), FLAT * 3)
+    summary = summary_of(write_book(tmp_path, ["EUR/USD@fx"], "SHORT", venue={"swap_short_pct": swap_pct}))
+    assert summary["caveats"] == []
+    assert ("no overnight swap" in str(summary["notes"])) == (swap_pct == 0)
+
+
+@pytest.mark.parametrize(("resumed", "is_hole"), [("2024-02-19", False), ("2024-02-26", True)])
+def test_a_new_year_without_a_calendar_is_no_hole(tmp_path: Path, resumed: str, *, is_hole: bool) -> None:
+    days = dates("2024-02-02", 5, weekdays=True) + dates(resumed, 5, weekdays=True)
+    import_bars(tmp_path, STOCK, days, FLAT, *NO_CALENDAR)
+    assert ("time without prices" in str(summary_of(write_book(tmp_path, [STOCK]))["caveats"])) == is_hole
+
+
+@pytest.mark.parametrize(("thin_bars", "is_named"), [(1, False), (3, True)])
+def test_fills_that_are_large_for_their_bars_are_named_unless_rare(
+    tmp_path: Path, thin_bars: int, *, is_named: bool
+) -> None:
+    days = dates("2024-03-04", 30)
+    rows = "".join(f"{at},100,101,99,100,{2e3 if 0 <= n - 5 < thin_bars else 1e9}\n" for n, at in enumerate(days))
+    import_text(tmp_path, COIN, f"date,open,high,low,close,volume\n{rows}")
+    book = write_book(tmp_path, [COIN], "FLAT if last else LONG", venue={"max_volume_pct": None})
+    assert (f"volume: 3 (first in {COIN} on 2024-03-09)" in str(summary_of(book)["caveats"])) == is_named
+    assert len(summary_of(book)["caveats"]) == is_named
+
+
+def test_the_volume_of_a_coin_from_yahoo_is_money_whatever_its_file_is_called(tmp_path: Path) -> None:
+    rows = "".join(f"{at},0.01,0.01,0.01,0.01,0.01,5e7\n" for at in dates("2024-03-04", 30))
+    import_text(tmp_path, "SHIB/USD@file", f"Date,Open,High,Low,Close,Adj Close,Volume\n{rows}")
+    book = write_book(tmp_path, ["SHIB/USD@file"], venue={"max_volume_pct": None})
+    assert summary_of(book)["caveats"] == []
 
 
 @pytest.mark.slow
@@ -331,15 +386,16 @@ def test_a_stock_that_a_wide_list_of_dividends_omits_pays_none(tmp_path: Path, p
         import_bars(tmp_path, name, dates("2024-03-04", 30, weekdays=True), FLAT * 3)
     listed.write_text("date,symbol,dividend\n" + "".join(f"2024-03-12,{each},0.5\n" for each in payers))
     assert quorum("import", listed, "--into", tmp_path / "archive").code == 0
-    assert ("no dividends" in str(summary_of(write_book(tmp_path, ids, risk={"order_pct": 10}))["caveats"])) == is_named
+    assert ("any dividends" in str(summary_of(write_book(tmp_path, ids, risk={"order_pct": 10}))["notes"])) == is_named
 
 
 def test_orders_fill_at_the_next_of_adjusted_closes_which_need_no_dividends(tmp_path: Path) -> None:
     rows = "".join(f"{at},{100 + n},1e9\n" for n, at in enumerate(dates("2024-04-01", 30, weekdays=True)))
     import_text(tmp_path, STOCK, f"Date,Adj Close,Volume\n{rows}")
-    caveats = str(summary_of(write_book(tmp_path, [STOCK], risk={"order_pct": 10}))["caveats"])
-    assert "next close" in caveats
-    assert "no dividends" not in caveats
+    summary = summary_of(write_book(tmp_path, [STOCK], risk={"order_pct": 10}))
+    (closes,) = summary["caveats"]
+    assert "next close" in closes
+    assert "dividends" not in str(summary["notes"])
     (fill,) = csv.DictReader((tmp_path / "run" / "trades.csv").read_text().splitlines())
     assert float(fill["price"]) == 101
 

@@ -75,7 +75,7 @@ def test_a_series_that_ends_early_is_named(tmp_path: Path, monkeypatch: pytest.M
     times = week()["Date"][:days]
     dated = pa.table({"time": times, "up": [True] * len(times)})
     api.replay(bars=week(), rule="follow_signal", series={"signal": dated}, report=False, out="run")
-    assert ("series 'signal' ends" in (tmp_path / "run/summary.json").read_text()) == (days == 2)
+    assert ("The signal ends" in (tmp_path / "run/summary.json").read_text()) == (days == 2)
     assert quorum("audit", "run").code == 0
 
 

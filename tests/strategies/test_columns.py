@@ -187,10 +187,11 @@ def test_one_warning_puts_routine_caveats_last(tmp_path: Path, monkeypatch: pyte
     rule = columns(lambda close: {"entries": close == 100, "stop": close - 10}, frame="numpy")
     with pytest.warns(CaveatWarning) as caught:
         run = replay(bars=bars, rule=rule)
-    ((stop, closes, routine),) = (str(each.message).splitlines() for each in caught)
+    ((stop, closes, levels, routine),) = (str(each.message).splitlines() for each in caught)
     assert stop.startswith("The function's `stop` changed during trades")
-    assert "`same_close`" in closes
-    assert routine.startswith("Routine: no dividends, entries off their size, a small free loan;")
+    assert 'execution={"at": "same_close"}' in closes
+    assert "stops and limits saw no price" in levels
+    assert routine.startswith("Routine: a small free loan;")
     assert "on 2024-01-05" in run.caveats[-1]  # a Friday, whose bar ends on Saturday
     assert "caveats about the columns" in " ".join(quorum("audit", run.folder).out.split())
 

@@ -86,6 +86,9 @@ def _judge_adjustment(columns: Picked, batch: Batch, *, is_pair: bool, is_own: b
         batch.report.prices = cast("Adjustment", stated.lower())
     elif may_show and len(exempt) < len(batch.clues):
         note_adjustment(columns, batch, is_own=is_own)
+    if batch.report.prices == "raw":
+        for key in batch.clues:
+            batch.report.unmodeled.setdefault(key, {})["raw"] = []
 
 
 def _may_be_blank(column: pa.ChunkedArray) -> bool:

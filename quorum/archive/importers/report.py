@@ -27,9 +27,10 @@ Unmodeled = Literal[
     "some closes",
     "jumps",
     "ex-rights",
+    "raw",
 ]
-"""Some count even without times: `dividends` says that all others are known, `jumps` that the splits are known, and
-`only closes` that no bar has a range.
+"""Some count even without times: `dividends` says that all others are known, `jumps` that the splits are known,
+`only closes` that no bar has a range, and `raw` that the prices include no dividends.
 """
 
 

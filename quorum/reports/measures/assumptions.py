@@ -78,9 +78,6 @@ def of_figures(book: Book, trading: Trading, curve: Curve) -> Iterator[str]:
             f"{fills} cost {number(cost)} {book.currency} against the trigger: {number(slippage)} slippage, and"
             f" {number(cost - slippage)} because the price ran past it (see venue.stop_overrun_pct)."
         )
-    if count := len(trading.open()):
-        still = "One round trip is" if count == 1 else f"{count:,} round trips are"
-        yield f"{still} still open: counted in equity at the last price, but not in the measures of trades."
     if (days := len(curve.daily)) < FEW_DAYS and not curve.is_stopped:
         yield f"With {'one daily return' if days == 1 else f'{days} daily returns'}, annual figures say little."
 

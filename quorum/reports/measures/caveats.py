@@ -26,6 +26,7 @@ from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_tex
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.web_search import web_searches
+from quorum.strategies.library import FOLLOWERS, built_in_name
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
 WARM_UP_SHARE = 0.05
@@ -34,6 +35,8 @@ CREDIT_SHARE = 0.01
 """Share of the starting cash below which a negative balance is fees and slippage of a full-size order, not a loan."""
 SMALL_LOAN_SHARE = 0.1
 """Share of equity up to which a loan is routine: a full-size order takes one when the market opens higher."""
+OUTSIZED_SHARE = 0.05
+"""Share of the orders from which fills that are large for their bars distort a result."""
 SAMPLED_TEXTS = 1_000
 _HELD_FOR = {
     "injection": "for instructing a model",
@@ -196,8 +199,9 @@ def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
         yield f"{watch.stop_waits}."
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
-            f"The rule warmed up until {formats.moment(watch.answered_at)} UTC, for {_span(watch.answered_at - start)}"
-            " that count in all figures, buy and hold included; a later start leaves them out."
+            f"The rule warmed up until {formats.moment(watch.answered_at)[:16]} UTC, for"
+            f" {(watch.answered_at - start) / (end - start):.0%} of the run. That time counts in all figures, buy and"
+            " hold included; a later start leaves it out."
         )
 
 
@@ -205,11 +209,13 @@ def _of_unfilled(book: Book, watch: TradingWatch) -> Iterator[str]:
     """Yield where the market did not fill a run's entries."""
     if watch.expired:
         yield (
-            f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
-            " the rule wanted; see venue.max_volume_pct and risk.max_price_age_s."
+            f"Entries that expired: {watch.expired:,}{_first(*watch.first['expired'])}, of which"
+            f" {watch.expired_in_part:,} left a smaller position than the rule wanted; see"
+            " venue.max_volume_pct and risk.max_price_age_s."
         )
     if watch.unfinished:
-        yield f"Entries that had filled only in part when they were canceled: {watch.unfinished:,}."
+        first = _first(*watch.first["unfinished"])
+        yield f"Entries that had filled only in part when they were canceled: {watch.unfinished:,}{first}."
     has_parts = watch.expired_in_part or watch.unfinished
     if has_parts and book.venue.max_volume_pct is not None and any(x.has_volume for x in book.instruments):
         yield (
@@ -223,11 +229,12 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
     yield from _of_unfilled(book, watch)
     if watch.not_shorted:
         yield (
-            f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}. To allow them, set"
-            " `shortable: true` in `instruments`."
+            f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}"
+            f"{_first(*watch.first['not_shorted'])}. To allow them, set `shortable: true` in `instruments`."
         )
     for limit, count in sorted(watch.capped.items()):
-        yield f"Entries that {setting_of(limit) or limit} kept smaller than the rule wanted: {count:,}."
+        first = _first(*watch.first[f"cut by {limit}"])
+        yield f"Entries that {setting_of(limit) or limit} kept smaller than the rule wanted: {count:,}{first}."
     if watch.cut_at_fill:
         yield (
             f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}. For whole fills,"
@@ -235,17 +242,19 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
         )
     if watch.missed:
         yield (
-            f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A market"
-            " entry then waits for a new signal. An engine or a venue that fills it and closes it at once has one more"
-            " trade, with its costs and any loss."
+            f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}"
+            f"{_first(*watch.first['missed'])}. A market entry then waits for a new signal. An engine or a venue that"
+            " fills it and closes it at once has one more trade, with its costs and any loss."
         )
     if watch.crowded_out:
         yield (
-            f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}. A position"
-            " counts against it until its exit has filled, and simultaneous entries share the room."
+            f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}"
+            f"{_first(*watch.first['cut by max_exposure_pct'])}. A position counts against it until its exit has"
+            " filled, and simultaneous entries share the room."
         )
     for reason, count in watch.denied.items() if watch.has_traded else ():
-        yield f"Entries and wider stops that risk refused because {reason}: {count:,}."
+        first = _first(*watch.first[f"refused because {reason}"])
+        yield f"Entries and wider stops that risk refused because {reason}: {count:,}{first}."
     if (model := model_of(book)) and model.files:
         yield (
             f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"
@@ -265,13 +274,23 @@ def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str
         )
 
 
-def of_series(ended: Mapping[str, int]) -> Iterator[str]:
+def of_series(book: Book, ended: Mapping[str, int]) -> Iterator[str]:
     """Yield a warning for each series that ends long before the prices, given the time of its last value in ns."""
-    for name, at in ended.items():
-        yield (
-            f"The series {name!r} ends at {formats.moment(at)} UTC, and the book traded on its last value from then on;"
-            " import the rest, or end the run there."
-        )
+    rule = book.strategy.rule
+    follower = "" if isinstance(rule, str) else built_in_name(rule)
+    last_day = formats.day(max(ended.values(), default=1) - 1)
+
+    # The series of these two rules are Quorum's own form of what the user has passed as `signal` or `weights`.
+    if ended and follower == FOLLOWERS["signal"]:
+        yield f"The signal ends on {last_day}, before the bars do. Its last value was held to the end."
+    elif ended and follower == FOLLOWERS["weights"]:
+        yield f"The weights end on {last_day}, long before the bars do. The last ones were held to the end."
+    else:
+        for name, at in ended.items():
+            yield (
+                f"The series {name!r} ends at {formats.moment(at)} UTC, and the book traded on its last value from then"
+                " on; import the rest, or end the run there."
+            )
 
 
 def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
@@ -314,27 +333,33 @@ def of_columns(doubted: Sequence[str]) -> dict[str, str]:
 
 
 _OBSTACLES = {
-    "suspension": "because nothing traded (if the data has no volumes, give the instrument `volume: none`)",
+    "suspension": "because their bar shows no trading",
     "price_limit": "at a locked price limit (`price_limits_pct`)",
     "same_day_sale": "because shares cannot be sold on the day of their purchase (`same_day_sale`)",
 }
 
 
-def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
+def of_exchange(facts: Mapping[str, Any], orders: int) -> Iterator[str]:
     """Yield a warning wherever the simulated exchange lacked market data, or a market's rules kept orders waiting."""
+
+    def first(kind: str) -> str:
+        at, name = min((own[kind], name) for name, own in facts["first_at"].items() if kind in own)
+        return _first(name, at)
+
     for obstacle, reason in _OBSTACLES.items():
-        if counts := {name: own[obstacle] for name, own in facts.get("waits", {}).items() if obstacle in own}:
-            where = max(counts, key=counts.__getitem__) + f" and {len(counts) - 1:,} more" * (len(counts) > 1)
-            yield f"Orders that had to wait {reason}: {sum(counts.values()):,}, in {where}."
+        if count := sum(own.get(obstacle, 0) for own in facts.get("waits", {}).values()):
+            advice = " If its volumes are missing, give the instrument `volume: none`." * (obstacle == "suspension")
+            yield f"Orders that had to wait {reason}: {count:,}{first(obstacle)}.{advice}"
     if guessed := facts.get("guessed_trails"):
         yield (
             f"Bars that were wider than a trailing stop's distance: {guessed:,}. There the result rests on a guess at"
             " the path inside the bar; in all other bars it does not. Use shorter bars, or `exits.follow: closes`."
         )
-    if outsized := facts.get("outsized"):
+    if (outsized := facts.get("outsized", 0)) > OUTSIZED_SHARE * orders:
         yield (
-            f"Fills of more than a tenth of their bar's volume: {outsized:,}. Such orders would move the price; set"
-            " venue.max_volume_pct to fill them in parts."
+            f"Fills of more than a tenth of their bar's volume: {outsized:,}{first('outsized')}. Such orders would move"
+            " the price; set venue.max_volume_pct to fill them in parts. If the volume is an amount of money, give the"
+            " instrument `volume: notional`."
         )
     if avoided := facts.get("avoided_loss"):
         yield (
@@ -399,6 +424,11 @@ def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: 
         day = formats.day(days.date_of(marks.times, least) * NS_PER_DAY)
         unpaid = SMALL_LOAN if lent <= SMALL_LOAN_SHARE * marks.equity[least] else "paid no interest on it"
         yield f"The account owed its broker {lent:,.2f} {currency} on {day}, and {unpaid}."
+
+
+def _first(instrument: str, at: int) -> str:
+    """Return where and when something first happened, to follow its count. Midnight belongs to the day that it ends."""
+    return f" (first in {instrument} on {formats.day(at - 1)})"
 
 
 def _span(ns: int) -> str:

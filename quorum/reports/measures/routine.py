@@ -1,17 +1,13 @@
-"""Sorts and shortens a run's warnings, so that routine ones, such as missing dividends, do not bury the others."""
+"""Sorts and shortens a run's warnings, so that routine ones, such as free borrowing, do not bury the others."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-NO_CARRY = "positions earned and paid no dividends or interest"
 FREE_SHORTS = "short positions paid nothing for borrowing"
-OFF_SIZE = "larger or smaller than intended"
 SMALL_LOAN = "paid no interest on this small loan"
 _IN_SHORT = {
-    NO_CARRY: "no dividends",
     FREE_SHORTS: "no fee for borrowing",
-    OFF_SIZE: "entries off their size",
     SMALL_LOAN: "a small free loan",
 }
 """From the most important to the least."""
@@ -54,7 +50,7 @@ def most_important(caveats: Iterable[str]) -> tuple[list[str], list[str]]:
 
 
 def digest(caveats: Iterable[str]) -> str:
-    """Shorten caveats for display: each gets a line, but routine ones, such as missing dividends, share one."""
+    """Shorten caveats for display: each gets a line, but routine ones, such as free borrowing, share one."""
     distinct = dict.fromkeys(caveats)
     lines = [each for each in distinct if not _rank(each)]
     if names := [name for phrase, name in _IN_SHORT.items() if any(phrase in each for each in distinct)]:

@@ -507,6 +507,10 @@ class Trading:
         price, rate = self.last_price(instrument, prices), self.rate(instrument, prices, NEVER)
         return unrealised_pnl(self.positions[instrument], self.multiplier[instrument], price, rate)
 
+    def open_pnl(self, trip: RoundTrip, prices: Prices) -> Decimal:
+        """Return an open round trip's result so far: at the last price, and after fees and funding."""
+        return trip.net + self.unrealised(trip.instrument, prices)
+
     def rate(self, instrument: str, prices: Prices, at: int) -> Decimal:
         """Return the exchange rate from an instrument's currency to the book's, as last sampled by the time `at`."""
         return self._rates.of(self._currency.get(instrument, ""), self._pairs_at(prices, at))

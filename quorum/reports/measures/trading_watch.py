@@ -107,11 +107,15 @@ class Holdings:
         """Numbers of refused entries, by reason and limit."""
         self.exit_at = 0
         """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
+        self.has_levels = False
+        """Whether a trade had a stop, a take-profit, a limit or a trigger."""
         self._size = self._size_after_exit = Decimal(0)
 
     def approve(self, trade: TradeApproved) -> None:
         """Record when a trade was approved and, for an exit without a limit price, that the exit is under way."""
         self.approved_at.append(trade.observed_at)
+        prices = (trade.stop_price, trade.target_price, trade.limit_price, trade.trigger_price)
+        self.has_levels |= any((*prices, trade.stop_distance, trade.target_distance))
         if trade.reduce_only and self._size and not trade.limit_price:
             self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
 
@@ -192,6 +196,8 @@ class TradingWatch:
         """Number of times that a limit has taken over 1 % from a portfolio's weights, or 10 % from its increases."""
         self.waited = self.unheld = 0
         """Numbers of rebalances whose increases waited, and of weights that had no position by the next rebalance."""
+        self.first: dict[str, tuple[str, int]] = {}
+        """The instrument and time of the first of what is counted above, by a name for the count."""
         self.surprises = Surprises()
         self._weights: dict[str, float] = {}
         self._has_waited, self._cut_by = False, set[str]()
@@ -220,7 +226,6 @@ class TradingWatch:
         self._projection.apply(event)
 
     def on_order_filled(self, event: OrderFilled) -> None:
-        self.surprises.fill(event)
         self._occurred_at[event.id] = event.occurred_at
 
     def on_funding_paid(self, event: FundingPaid) -> None:
@@ -249,23 +254,28 @@ class TradingWatch:
 
     def on_action_applied(self, event: ActionApplied) -> None:
         self.actions.setdefault(event.key, []).append(event)
-        if event.action == "split":  # the prices before and after cannot be compared
-            self.surprises.unfilled.pop(event.key, None)
 
     def on_order_expired(self, event: OrderExpired) -> None:
         self.holdings[event.key].expired_at.append(event.observed_at)
         self.expired += 1
+        self.first.setdefault("expired", (event.key, event.observed_at))
         self.expired_in_part += self._filling.get(event.key) == event.order
 
     def on_order_canceled(self, event: OrderCanceled) -> None:
-        self.missed += event.reason == PASSED
+        if event.reason == PASSED:
+            self.missed += 1
+            self.first.setdefault("missed", (event.key, event.observed_at))
         self.vetoed += event.reason == VETOED
         self.cut_at_fill += event.reason == AT_LIMIT
-        self.unfinished += event.reason not in (AT_LIMIT, NO_CASH) and self._filling.get(event.key) == event.order
+        if event.reason not in (AT_LIMIT, NO_CASH) and self._filling.get(event.key) == event.order:
+            self.unfinished += 1
+            self.first.setdefault("unfinished", (event.key, event.observed_at))
 
     def on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
-        self.not_shorted += NOT_SHORTABLE in event.reason
+        if NOT_SHORTABLE in event.reason:
+            self.not_shorted += 1
+            self.first.setdefault("not_shorted", (event.instrument, event.observed_at))
 
     def on_weights_wanted(self, event: WeightsWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
@@ -288,6 +298,7 @@ class TradingWatch:
             self.refused.clear()
             self.surprises.approve(event)
         for clamp in event.clamps:
+            self.first.setdefault(f"cut by {clamp.limit}", (event.instrument, event.observed_at))
             if not self._weights:
                 self.crowded_out += clamp.limit == "max_exposure_pct"
                 if clamp.limit not in (*SCALINGS, "max_exposure_pct"):
@@ -299,7 +310,9 @@ class TradingWatch:
     def on_trade_rejected(self, event: TradeRejected) -> None:
         when = proposed_again(event.reason)
         if event.adds or (event.limit and when not in (When.EXIT, When.NOT_REFUSED)):
-            self.denied[because(event.reason, event.limit)] += 1
+            why = because(event.reason, event.limit)
+            self.denied[why] += 1
+            self.first.setdefault(f"refused because {why}", (event.instrument, event.observed_at))
         if when is When.EXIT and self._weights:
             self.waited, self._has_waited = self.waited + (not self._has_waited), True
             return

@@ -17,9 +17,11 @@ from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
+from quorum.archive.instruments.definition import value_of
+from quorum.archive.instruments.names import of_instrument
 from quorum.display import formats
 from quorum.reports.measures.curves import total_return
-from quorum.reports.measures.routine import FREE_SHORTS, NO_CARRY
+from quorum.reports.measures.routine import FREE_SHORTS
 from quorum.reports.measures.trading_watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
@@ -32,9 +34,11 @@ HOUR_NS = 60 * NS_PER_MIN
 BORROW_RATE = 0.03
 """A yearly fee for borrowing, to show the size of what is missing."""
 NOTABLE_SHARE = 0.001
-"""Share of the starting cash from which that fee is worth a caveat in any market."""
+"""Share of the starting cash from which that fee is worth a caveat."""
 LONGEST_CLOSE_NS = 10 * NS_PER_DAY
 """Few holidays last longer, and those are known only from a calendar."""
+LONGEST_HOLIDAY_NS = 14 * NS_PER_DAY
+"""Longest pause that may be a holiday of a market without a calendar, such as the New Year in Vietnam."""
 LONG_HOLE_DAYS = 5
 """Trading days without a price from which a longer pause is more than a holiday."""
 LONG_HOLD_NS = 30 * NS_PER_DAY
@@ -86,6 +90,25 @@ class _Market(NamedTuple):
         return self.step_ns <= NS_PER_DAY and not missing.isdisjoint((SATURDAY, SUNDAY))
 
     @property
+    def kind(self) -> str:
+        """What its name or calendar shows it to be, such as `forex`, `crypto` or `index`; or else `stock`."""
+        if self.instrument.calendar == "FOREX":
+            return "forex"
+        return value_of(of_instrument(self.instrument.id, {}), "kind") or "stock"
+
+    @property
+    def is_held_long(self) -> bool:
+        """Whether it is spot, and was held for long enough that dividends or interest matter."""
+        held_ns = sum(min(each.until, self.end) - each.since for each in self.holdings.held)
+        return self.instrument.kind == "spot" and held_ns >= LONG_HOLD_NS
+
+    @property
+    def lacks_dividends(self) -> bool:
+        """Whether it may be a stock, and was held for long without any data on its dividends."""
+        is_known = "dividends" in self.noted or bool(self.actions)
+        return not is_known and self.is_held_long and self.closes and self.kind == "stock"
+
+    @property
     def has_long_bars(self) -> bool:
         """Whether the archive itself has bars of a day or more. Otherwise its first day has two samples."""
         return self.bar_ns >= NS_PER_DAY and bool((np.diff(self.at) > NS_PER_DAY - 2 * HOUR_NS).all())
@@ -95,24 +118,48 @@ def unmodeled(
     book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
 ) -> dict[str, str]:
     """Return a warning, by kind, for each feature of a run's markets that the backtest does not model."""
-    end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
-    most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
+    markets = _markets(book, watch, prices, noted)
     found: dict[str, dict[str, str]] = {}
-    prices = total_return(prices, {k: [e for e in own if e.action != "delisting"] for k, own in watch.actions.items()})
-    for instrument, calendar, hours in (
-        zip(book.instruments, calendars(book), entry_hours(book), strict=True) if end else ()
-    ):
-        name = instrument.id
-        at, price = prices.get(name, _NO_PRICES)
-        holdings, actions = watch.holdings[name], watch.actions.get(name, ())
-        market = _Market(
-            book, instrument, calendar, hours, at, price, holdings, noted.get(name, {}), end, most_at, actions
-        )
+    for market in markets:
         for kind, detail in _faults(market):
-            found.setdefault(kind, {})[name] = detail
-    for kind, name, detail in _of_currencies(book, watch, prices, end) if end else ():
+            found.setdefault(kind, {})[market.instrument.id] = detail
+    for kind, name, detail in _of_currencies(book, watch, prices, markets[0].end) if markets else ():
         found.setdefault(kind, {})[name] = detail
     return {kind: f"{_listed(found[kind])}: {text}." for kind, text in _CONSEQUENCES.items() if kind in found}
+
+
+def assumed_payments(
+    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
+) -> Iterator[str]:
+    """Yield notes on the dividends and interest that a run took to be zero, and may have been right to."""
+    markets = [each for each in _markets(book, watch, prices, noted) if len(each.at)]
+    if stocks := {each.instrument.id: "" for each in markets if each.lacks_dividends and "raw" not in each.noted}:
+        yield (
+            f"Assumed for {_listed(stocks)}: the prices include any dividends. If they do not, import the corporate"
+            " actions."
+        )
+    pairs = [each.instrument.id for each in markets if each.is_held_long and each.kind == "forex"]
+    if not book.venue.interest and (free := {name: "" for name in pairs if not book.venue.at(name).has_swaps}):
+        yield f"Assumed for {_listed(free)}: no overnight swap. To pay or earn one, set venue.swap_long_pct."
+
+
+def _markets(book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted) -> list[_Market]:
+    """Return the book's instruments with their prices; none if the run had no price at all."""
+    end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
+    if not end:
+        return []
+    most_at = max((at for at, _ in prices.values()), key=len)
+    prices = total_return(prices, {k: [e for e in own if e.action != "delisting"] for k, own in watch.actions.items()})
+    markets = []
+    for instrument, calendar, hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
+        name = instrument.id
+        at, price = prices.get(name, _NO_PRICES)
+        holdings = watch.holdings[name]
+        actions = watch.actions.get(name, ())
+        markets.append(
+            _Market(book, instrument, calendar, hours, at, price, holdings, noted.get(name, {}), end, most_at, actions)
+        )
+    return markets
 
 
 _CONSEQUENCES = {
@@ -129,14 +176,15 @@ _CONSEQUENCES = {
         "the bars close on other days than those of another instrument, which cuts each return in two and makes"
         " volatility and Sharpe ratio wrong; import bars with the same dates"
     ),
-    "split": "the price jumps as in a split, which counted as a gain or a loss; import the corporate actions",
-    "jump": "the price jumps, although its splits are accounted for, which counted as a gain or a loss; check the data",
-    "closes": (
-        "the bars have only a close, so orders filled at the next close instead of the next open, and stops and limits"
-        " saw no price in between; to fill at the signal's own close, as bt and vectorbt do, set execution.at to"
-        " `same_close`"
+    "split": (
+        "the price jumps as in a split, which counted as a real move; if it was a split, import the corporate actions"
     ),
-    "same closes": "the bars have only a close, so stops and limits saw no price in between",
+    "jump": "the price jumps, although its splits are accounted for, which counted as a real move; check the data",
+    "closes": (
+        "the bars have only a close, so orders filled at the next close instead of the next open; to fill at the"
+        " signal's own close, as bt and vectorbt do, set execution.at to `same_close`"
+    ),
+    "blind levels": "the bars have only a close, so stops and limits saw no price in between",
     "dividends": (
         "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
         " the corporate actions"
@@ -164,21 +212,19 @@ _CONSEQUENCES = {
         "the prices end, so it was taken as delisted, at its last price; if holders got less, import the delisting with"
         " its price"
     ),
-    "carry": f"{NO_CARRY}; the result is wrong unless the prices include them",
-    "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
-    "below": (
-        "prices were below zero, where positions are valued and closed, but none is opened, no stop follows and no"
-        " voter is asked; unless this is a future, check the data"
-    ),
+    "carry": "the prices are as they were traded, and no dividends were paid; import the corporate actions",
+    "negative": "prices below zero were dropped, so neither the strategy nor a stop saw them",
+    "below": ("prices were below zero, where positions are valued and closed, but none is opened and no stop follows"),
+    "below spot": "prices were below zero, at which positions are valued and closed; check the data",
     "stuck": (
         "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
         " closed; see the volume and venue.max_volume_pct"
     ),
     "ended": (
-        "the prices end before the run does, and no delisting was imported; a position keeps its last price and its"
-        " share of the limits, and a rule that compares instruments goes on seeing that price"
+        "the prices end before the run does, without a delisting; a position keeps its last price and its share of the"
+        " limits, and a rule that compares instruments goes on seeing that price"
     ),
-    "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
+    "hole": "a position was held through a long time without prices, in which it could not be valued or closed",
     "borrowed": (f"{FREE_SHORTS}; the amount is what {BORROW_RATE:.0%} a year would cost; set venue.borrow_pct"),
     "rate": "the exchange rate is missing, so entries were refused and amounts kept the last rate; import its prices",
     "loan": (
@@ -219,7 +265,7 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     yield from _of_prices(market)
     yield from _of_long_bars(market, closes=closes)
     if market.instrument.kind == "spot":
-        yield from _of_borrowing(market, closes=closes)
+        yield from _of_borrowing(market)
         yield from _of_actions(market, closes=closes)
     if market.calendar:
         yield from _of_calendar(market, market.calendar)
@@ -279,11 +325,9 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     for kind, name in (("dividends", "dividends"), ("negative", "negative prices")):
         if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
             yield kind, _days(times)
-    if market.holdings.since and ("only closes" in market.noted or market.noted.get("some closes")):
-        kind = "same closes" if market.book.execution.at == "same_close" else "closes"
-        yield kind, "" if "only closes" in market.noted else _days(market.noted["some closes"])
+    yield from _of_closes(market)
     if below := market.at[market.prices < 0].tolist():
-        yield "below", _days(below)
+        yield "below spot" if market.instrument.kind == "spot" else "below", _days(below)
     for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "ex-rights", "assumed", "unapplied"):
         if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
             yield kind, _days([at + 1 for at in times])
@@ -299,9 +343,21 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
         yield "hole", f"after {_days(held)}"
 
 
+def _of_closes(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield what bars that have only a close did to the orders of a run."""
+    if not market.holdings.since or not ("only closes" in market.noted or market.noted.get("some closes")):
+        return
+    when = "" if "only closes" in market.noted else _days(market.noted["some closes"])
+    if market.book.execution.at != "same_close":
+        yield "closes", when
+    if market.holdings.has_levels:
+        yield "blind levels", when
+
+
 def _holes(market: _Market) -> list[int]:
     """Return the times after which prices pause for long, and not just for the calendar's holidays."""
-    is_long = np.diff(market.at) > max(LONGEST_CLOSE_NS, 3 * market.step_ns)
+    longest_ns = LONGEST_CLOSE_NS if market.calendar else LONGEST_HOLIDAY_NS
+    is_long = np.diff(market.at) > max(longest_ns, 3 * market.step_ns)
     starts, ends = market.at[:-1][is_long], market.at[1:][is_long]
     if market.calendar:
         opens = market.calendar.day_opens
@@ -330,27 +386,26 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
         yield "late", _days(late)
 
 
-def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
-    owed, is_overnight = 0.0, False
+def _of_borrowing(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield a notable fee that short positions did not pay. A currency pair has a swap instead."""
+    owed = 0.0
     for short in (each for each in market.holdings.held if each.cost < 0):
         until = min(short.until, market.end)
         owed -= short.cost * (until - short.since)
-        is_overnight |= until // NS_PER_DAY > short.since // NS_PER_DAY
     fee = BORROW_RATE * (owed * float(market.instrument.multiplier)) / (365 * NS_PER_DAY)
     fees = market.book.venue.at(market.instrument.id)
     share = NOTABLE_SHARE / len(market.book.instruments)  # many small fees add up
-    is_notable = (closes and is_overnight) or fee >= share * float(market.book.cash)
+    is_notable = fee >= share * float(market.book.cash) and market.kind != "forex"
     if is_notable and not (fees.borrow_pct or fees.swap_short_pct):
         yield "borrowed", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
 
 
 def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
-    """Yield the signs of splits, and long positions about whose dividends the import knew nothing."""
+    """Yield the signs of splits, and the dividends that prices are known to lack."""
     if closes or market.bar_ns > NS_PER_DAY:  # weeks and months do not show whether a market closes
         yield from _of_splits(market, closes=closes)
-    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held) if closes else 0
-    if held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
-        yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
+    if "raw" in market.noted and market.lacks_dividends:
+        yield "carry", ""
 
 
 def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:

@@ -168,13 +168,12 @@ def _of_run(run: Finished) -> Choice:
 def choice_of_run(book: Book, summary: Summary, days: TradingDays, times: Ints, equity: Floats, held: Floats) -> Choice:
     """Return a single run, given its equity and the value of buy and hold at the `times` of its marks."""
     own, market = days.returns(times, equity), days.returns(times, held)
-    partial = ["The run was interrupted, so only a part of its period is judged."] if summary.interrupted else []
     chosen = Chosen(
         row=0,
         name=book.name,
         trades=int(summary.metrics.get("trades") or 0),
         periods_per_year=book.periods_per_year,
         trials=(trial_of_run(book, summary),),
-        caveats=(*partial, *summary.caveats, *of_intervals(book), *hindsight_caveats(book)),
+        caveats=(*summary.caveats, *of_intervals(book), *hindsight_caveats(book)),
     )
     return Choice(chosen, [0], days.counted, own[:, None], market, days.cash_returns(times, book)[:, None])

@@ -23,7 +23,6 @@ from quorum.schemas.errors import ArchiveError
 from quorum.storage.rundir import SUMMARY, RunDir, open_run
 
 VALUE_CHARS = 100
-PARTIAL = "Partial: the run was interrupted."
 
 
 class Finished(NamedTuple):
@@ -66,8 +65,7 @@ class Finished(NamedTuple):
     @property
     def caveats(self) -> tuple[str, ...]:
         """What to know before quoting a figure."""
-        partial = (PARTIAL,) if self.summary.interrupted else ()
-        return (*partial, *self.summary.caveats)
+        return self.summary.caveats
 
 
 class MetricPair(msgspec.Struct, frozen=True):

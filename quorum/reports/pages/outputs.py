@@ -20,7 +20,7 @@ from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.attribution import Parts
 from quorum.reports.pages.results import Ended, Results, Summary, read_results, trial_of_run
 from quorum.reports.pages.run_report import write_report
-from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, numbered_trades, write_csv
+from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, valued_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, Rebalances
 from quorum.schemas.codec import encode
 from quorum.storage.log import FileLog
@@ -55,7 +55,8 @@ def finish(
             results.summary.timing["trials"] = count_trials([trial_of_run(results.book, results.summary)])
         rebalances, parts = Rebalances(results), Parts(results)
         write_csv(run_dir / "trades.csv", FILLS, map(rebalances.count, results.fills()))
-        write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(map(parts.count, results.trading.trips())))
+        trips = map(parts.count, results.trading.trips())
+        write_csv(run_dir / TRIPS, ROUND_TRIPS, valued_trades(trips, results.trading, results.prices))
         if results.book.has_portfolio:
             write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(rebalances.weights))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")

@@ -14,15 +14,17 @@ from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import Exposure
+from quorum.reports.measures.frame_terms import caveat_for_frames, note_for_frames
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
-from quorum.reports.measures.pessimistic import pessimistic_return_pct
-from quorum.reports.measures.routine import by_importance
+from quorum.reports.measures.open_trades import OpenTrades
+from quorum.reports.measures.pessimistic import pessimistic_caveat, pessimistic_return_pct
+from quorum.reports.measures.routine import by_importance, most_important
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, Trading
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import Actions, Derivatives, Stop, TradingWatch
-from quorum.reports.measures.unmodeled import unmodeled
+from quorum.reports.measures.unmodeled import assumed_payments, unmodeled
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -33,6 +35,7 @@ from quorum.storage.rundir import Prices, RunDir
 from quorum.storage.trial_log import Trial, trial_of
 
 Values = dict[str, float | None]
+PARTIAL = "Partial: the run was interrupted."
 NO_EVENT = "the run read no events, so there is nothing to report"
 
 
@@ -66,7 +69,7 @@ class Ended(msgspec.Struct, kw_only=True):
     decided_by: str = ""
     """Who made the decisions, in one sentence; empty if the book asks no models."""
     caveats: tuple[str, ...] = ()
-    """What to know before quoting a figure: why trading stopped or never began, what the account owes."""
+    """What to know before quoting a figure, the most important first. The terminal, Python and the pages show these."""
     notes: tuple[str, ...] = ()
     """What was only assumed about the instruments, and which of their imported data was not used."""
     stopped: Stop | None = None
@@ -172,14 +175,14 @@ def read_results(
     is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
     debts = caveats.debt_caveats(marks, days, book.currency, has_margin=is_financed)
     fall = deepest_drawdown(curve.times, curve.values)
+    still_open = OpenTrades.of(book, trading, prices, activity.nets)
+    of_log = (*debts, *still_open.caveats, *trading.slippage.caveats())
     summary = Summary(
-        **_ended(book, watch, prices, (start, end), orders, votes, facts, (*debts, *trading.slippage.caveats())),
-        pessimistic_return_pct=pessimistic_return_pct(book, float(marks.equity[-1]), _extra_cost(facts)),
+        **_ended(book, watch, prices, (start, end), float(marks.equity[-1]), orders, votes, facts, of_log),
         log=run.log_mode(),
-        end_equity=float(marks.equity[-1]),
         open_trades=len(trading.open()),
         unrealised_pnl={x.instrument: float(trading.unrealised(x.instrument, prices)) for x in trading.open()},
-        assumptions=tuple(assumptions.of_figures(book, trading, curve)),
+        assumptions=(*assumptions.of_figures(book, trading, curve), *still_open.notes),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
         buy_and_hold=measure(CURVE_METRICS, curve_of(book, days, marks.times, held, held)),
         max_drawdown=fall
@@ -198,13 +201,8 @@ def unlogged(
 ) -> Unlogged:
     """Return the summary of a run without a log, which ended at `end` with this equity."""
     orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
-    fields = _ended(book, watch, prices, span, orders, None, facts, caveats.final_debt(equity, book.currency))
-    fields["pessimistic_return_pct"] = pessimistic_return_pct(book, equity, _extra_cost(facts))
-    return Unlogged(**fields, log="none", end_equity=equity, orders=orders, fills=log.counts[OrderFilled])
-
-
-def _extra_cost(facts: dict[str, Any]) -> float:
-    return facts.get("fill_doubt") or 0.0
+    fields = _ended(book, watch, prices, span, equity, orders, None, facts, caveats.final_debt(equity, book.currency))
+    return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
 
 
 def _ended(
@@ -212,6 +210,7 @@ def _ended(
     watch: TradingWatch,
     prices: Prices,
     span: tuple[int, int],
+    equity: float,
     orders: int,
     votes: Decisions | None,
     facts: dict[str, Any],
@@ -219,6 +218,34 @@ def _ended(
 ) -> dict[str, Any]:
     """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
     (start, end), (questions, models) = span, (votes.questions, votes.models) if votes else (None, None)
+    pessimistic_pct = pessimistic_return_pct(book, equity, facts.get("fill_doubt") or 0.0)
+    noted = facts.get("unmodeled", {})
+    found = by_importance(
+        *[PARTIAL] * bool(facts.get("interrupted")),
+        *pessimistic_caveat(100 * (equity / float(book.cash) - 1), pessimistic_pct),
+        *facts.get("frame_caveats", ()),
+        *first_caveats,
+        *caveats.of_columns(facts.get("doubted_columns", ())).values(),
+        *caveats.of_trading(book, watch, orders, questions, span),
+        *unmodeled(book, watch, prices, noted).values(),
+        *assumptions.caveats(book, facts.get("unused", {})),
+        *caveats.of_failures(book, questions, models, facts),
+        *caveats.of_cutoffs(book, facts.get("coverage") or (), start),
+        *caveats.of_held_texts(votes.texts if votes else None),
+        *caveats.cold_start(book, start, facts),
+        *caveats.of_lake(facts),
+        *caveats.of_series(book, facts.get("ended_series", {})),
+        *caveats.of_missed_rebalances(facts.get("missed_series", {})),
+        *caveats.of_exchange(facts, orders),
+    )
+    notes = (*assumptions.notes(book, facts.get("unused", {})), *assumed_payments(book, watch, prices, noted))
+
+    # Someone who has passed frames has imported nothing, and changes settings with keywords.
+    if "frame_caveats" in facts:
+        found = tuple(map(caveat_for_frames, found))
+        notes = tuple(map(note_for_frames, notes))
+
+    first, others = most_important(found)
     return {
         "book": book.name,
         "currency": book.currency,
@@ -229,23 +256,11 @@ def _ended(
         "interrupted": bool(facts.get("interrupted")),
         "log_sha256": facts.get("log_sha256", ""),
         "start_equity": float(book.cash),
+        "end_equity": equity,
+        "pessimistic_return_pct": pessimistic_pct,
         "decided_by": caveats.decided_by(book, questions),
-        "caveats": by_importance(
-            *first_caveats,
-            *caveats.of_columns(facts.get("doubted_columns", ())).values(),
-            *caveats.of_trading(book, watch, orders, questions, span),
-            *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
-            *assumptions.caveats(book, facts.get("unused", {})),
-            *caveats.of_failures(book, questions, models, facts),
-            *caveats.of_cutoffs(book, facts.get("coverage") or (), start),
-            *caveats.of_held_texts(votes.texts if votes else None),
-            *caveats.cold_start(book, start, facts),
-            *caveats.of_lake(facts),
-            *caveats.of_series(facts.get("ended_series", {})),
-            *caveats.of_missed_rebalances(facts.get("missed_series", {})),
-            *caveats.of_exchange(facts),
-        ),
-        "notes": tuple(assumptions.notes(book, facts.get("unused", {}))),
+        "caveats": (*first, *others),
+        "notes": notes,
         "stopped": watch.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,
         "corporate_actions": watch.corporate_actions(),

@@ -15,8 +15,9 @@ import pyarrow as pa
 
 from quorum.agents.common.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
-from quorum.reports.measures.trades import Fill, RoundTrip
+from quorum.reports.measures.trades import Fill, RoundTrip, Trading
 from quorum.schemas.base import NS_PER_S
+from quorum.storage.rundir import Prices
 
 
 class Listed(msgspec.Struct, frozen=True, gc=False):
@@ -24,11 +25,19 @@ class Listed(msgspec.Struct, frozen=True, gc=False):
 
     number: int
     trip: RoundTrip
+    open_pnl: Decimal | None = None
+    """Its result so far, if it is open and the last price is known."""
 
 
 def numbered_trades(trips: Iterable[RoundTrip]) -> Iterator[Listed]:
     """Number round trips from 1."""
     return map(Listed, count(1), trips)
+
+
+def valued_trades(trips: Iterable[RoundTrip], trading: Trading, prices: Prices) -> Iterator[Listed]:
+    """Number round trips from 1, and give the open ones their result so far."""
+    for number, trip in enumerate(trips, 1):
+        yield Listed(number, trip, trading.open_pnl(trip, prices) if trip.closed_at is None else None)
 
 
 BATCH_ROWS = 256
@@ -54,13 +63,14 @@ ROUND_TRIPS: Columns[Listed] = {
     "fees": (AMOUNT, lambda x: _rounded(x.trip.fees)),
     "funding": (AMOUNT, attrgetter("trip.funding")),
     "net_pnl": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.net)),
+    "open_pnl": (AMOUNT, lambda x: _rounded(x.open_pnl)),
     "return_pct": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.return_pct)),
     "entry_reason": (TEXT, lambda x: inert(x.trip.why_entered)),
     "exit_reason": (TEXT, lambda x: inert(x.trip.why_exited)),
     "entry_order_ids": (TEXT, lambda x: " ".join(x.trip.entries.orders)),
     "exit_order_ids": (TEXT, lambda x: " ".join(x.trip.exits.orders)),
 }
-"""An open round trip has no net result, so it is no win or loss."""
+"""An open round trip has `open_pnl` in place of `net_pnl`, so it is no win or loss."""
 FILLS: Columns[Fill] = {
     "timestamp": (TIME, attrgetter("booked.occurred_at")),
     "instrument": (TEXT, attrgetter("booked.instrument")),

@@ -19,13 +19,12 @@ from quorum.reports.luck.verdict import Finding
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
-from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.routine import most_important
 from quorum.reports.measures.trades import Change
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, Holdings, Weights, sampled_equity
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
-from quorum.reports.pages.compare import PARTIAL, Finished
+from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -278,8 +277,7 @@ def _luck(run: Measured) -> Luck:
 
 def remarks_of(summary: Summary | Unlogged) -> Remarks:
     """Return a run's caveats, the most important apart from the rest, and its assumptions."""
-    doubt = pessimistic_caveat(100 * (summary.end_equity / summary.start_equity - 1), summary.pessimistic_return_pct)
-    first, others = most_important([*[PARTIAL] * summary.interrupted, *doubt, *summary.caveats])
+    first, others = most_important(summary.caveats)
     return Remarks(first, others, [each for each in (summary.decided_by, *summary.notes, *_facts(summary)) if each])
 
 

@@ -1,0 +1,99 @@
+"""A run has one list of caveats wherever it is shown, in the terms of whoever asked for it."""
+
+from __future__ import annotations
+
+import json
+from html import unescape
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+from quorum import Run, columns, replay
+from quorum.reports.pages.tear_sheet import remarks_of
+from tests.cli.commands import quorum
+
+pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
+FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
+DAYS = np.busday_offset("2024-04-01", np.arange(70))
+LOSS_THEN_OPEN = [1, 1, 0, 0, 1, 1, 1, 1, 1, 1]
+
+
+@pytest.fixture(autouse=True)
+def _in_a_new_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def run_of(closes: list[float], **arguments: Any) -> Run:
+    """Replay bars of AAA that open at their close, without costs."""
+    prices = dict.fromkeys(("open", "high", "low", "close"), np.array(closes, float))
+    bars = pa.table({"date": DAYS[: len(closes)], **prices})
+    return replay(bars={"AAA": bars}, **({"venue": FREE} | arguments))
+
+
+def test_an_open_trade_behind_the_return_is_a_caveat_and_has_its_profit() -> None:
+    run = run_of([100, 100, 99, 98, 98, 98, 105, 112, 120, 130], signal=LOSS_THEN_OPEN)
+    (caveat,) = run.caveats
+    assert "still open (AAA, long since 2024-04-08), with +32,000.00 USD" in caveat
+    closed, still_open = run.trades.to_pylist()
+    assert (closed["net_pnl"], closed["open_pnl"]) == (-2_000, None)
+    assert (still_open["net_pnl"], still_open["open_pnl"]) == (None, 32_000)
+
+
+def test_a_small_open_trade_is_shown_but_no_caveat() -> None:
+    run = run_of([100, 100, 90, 80, 80, 80, 80, 80, 80, 81], signal=LOSS_THEN_OPEN)
+    assert run.caveats == ()
+    assert "still open" in str(run)
+
+
+def test_a_gap_between_the_signal_and_its_fill_is_no_caveat() -> None:
+    assert run_of([100, 95, 95, 95, 95], signal=[1, 1, 0, 0, 0]).caveats == ()
+
+
+def test_caveats_on_frames_are_the_same_wherever_they_are_shown() -> None:
+    signal = pa.table({"date": DAYS[:11], "signal": [*LOSS_THEN_OPEN, 1]})  # a row more than the bars
+    run = run_of([100, 100, 99, 98, 98, 98, 105, 112, 120, 130], signal=signal, report=True)
+    outside, still_open = run.caveats
+    assert "outside the time of the bars" in outside
+    assert "still open" in still_open
+
+    remarks = remarks_of(run.summary)
+    assert (*remarks.caveats, *remarks.other_caveats) == run.caveats == Run(run.folder).caveats
+    for shown in (str(run), unescape(run._repr_html_()), (run.folder / "report.html").read_text()):
+        assert "outside the time of the bars" in shown
+        assert "still open" in shown
+    assert "caveats about the frames" in " ".join(quorum("audit", run.folder).out.split())
+
+
+def test_the_doubt_about_fills_is_among_the_caveats() -> None:
+    prices = {"open": 100.0, "high": 101.0, "low": 70.0, "close": 100.0}
+    bars = pa.table({"date": DAYS[:10], **{name: [price] * 10 for name, price in prices.items()}})
+    rule = columns(lambda close: {"entries": close > 0, "stop": close - 1}, frame="numpy")
+    run = replay(bars=bars, rule=rule, venue=FREE)
+    assert "With pessimistic fills" in run.caveats[0]
+    assert json.loads((run.folder / "summary.json").read_text())["caveats"] == list(run.caveats)
+
+
+@pytest.mark.parametrize(("argument", "words"), [("weights", "The weights end"), ("signal", "The signal ends")])
+def test_weights_or_a_signal_that_end_early_are_named_as_they_were_passed(argument: str, words: str) -> None:
+    given = pa.table({"date": DAYS[[0, 10]], "AAA": [0.6, 0.3]})
+    (caveat,) = run_of([100.0] * 70, **{argument: given}).caveats
+    assert caveat.startswith(f"{words} on 2024-04-15")
+
+
+def test_advice_on_frames_is_spelled_as_python_and_works() -> None:
+    bars = pa.table({"date": DAYS[:30], "AAA": np.full(30, 100.0)})
+    closes, borrowing = replay(bars=bars, signal=[-1] * 30).caveats
+    assert closes.startswith("AAA: ")
+    assert 'execution={"at": "same_close"}' in closes
+    assert 'venue={"borrow_pct": ...}' in borrowing
+
+    (optimistic,) = replay(bars=bars, signal=[-1] * 30, execution={"at": "same_close"}, venue={"borrow_pct": 1}).caveats
+    assert "is optimistic" in optimistic
+
+
+def test_a_limit_that_cut_entries_names_the_first() -> None:
+    (caveat,) = run_of([100.0] * 5, signal=[0, 1, 1, 0, 0], risk={"max_position_pct": 20}).caveats
+    assert "1 (first in AAA on 2024-04-02)" in caveat

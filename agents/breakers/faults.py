@@ -60,7 +60,7 @@ def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
     """Flag a fill for a later check if its price is far from the latest market prices and from its expected price."""
     price = float(fill.price)
     known = holding.market.price_before, order.expected_price()
-    if _fits_last_row(holding, price) or any(_is_near(holding, price, each) for each in known if each):
+    if _fits_recent_prices(holding, price) or any(_is_near(holding, price, each) for each in known if each):
         return
     is_at_next_open = fill.occurred_at == holding.market.priced_at  # where one bar opens as the last one closes
     holding.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
@@ -77,7 +77,7 @@ def implausible_fill(holding: Holding) -> str:
     unexplained = [
         (filled_at, price)
         for filled_at, price in holding.doubted_fills
-        if not (low <= price <= high or _fits_last_row(holding, price))
+        if not (low <= price <= high or _fits_recent_prices(holding, price))
     ]
 
     holding.doubted_fills = [(at, price) for at, price in unexplained if has_bars and at > market.priced_at]
@@ -85,13 +85,16 @@ def implausible_fill(holding: Holding) -> str:
     return f"an order filled at {wrong[0]:g} while the price was {market.price:g}" if wrong else ""
 
 
-def _fits_last_row(holding: Holding, price: float) -> bool:
-    """Return whether a price is near the last tick, or near any price between the last bar's low and high."""
-    row = holding.market.row
-    if row is None or row[0] != BAR:
-        return _is_near(holding, price, holding.market.price)
-    _, high, low, *_ = row[5]
-    return _is_near(holding, price, min(max(price, low), high))
+def _fits_recent_prices(holding: Holding, price: float) -> bool:
+    """Return whether a price is near any that the market has had in its latest bars, which span up to a day."""
+    market = holding.market
+    seen = [market.price]
+    if market.swing_high:
+        seen += market.swing_high, market.swing_low
+    if market.forming:
+        seen += market.forming.high, market.forming.low
+    nearest = min(max(price, min(seen)), max(seen))
+    return _is_near(holding, price, nearest)
 
 
 def _is_near(holding: Holding, price: float, recent: float) -> bool:

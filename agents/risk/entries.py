@@ -24,6 +24,8 @@ from quorum.schemas.events.weights import IncreasesProposed
 
 _NUDGE = Decimal("1.0000000000000000000000001")
 """The last digit of a quotient must not cost a lot."""
+MANY_LOTS = 10
+"""Size of a position from which less than one lot is a matter of rounding."""
 
 
 class Request(Struct, gc=False):
@@ -113,7 +115,9 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
 def _leave_out(desk: Desk, holding: Holding, entry: Missing) -> None:
     """Settle for what is held, because the rest is too small to trade. If that was a whole add, say so."""
     leg = entry.leg
-    if holding.goal.unit == "fraction" and not (leg.is_firm or leg.has_filled):
+    is_many_lots = holding.held(leg.side) >= MANY_LOTS * holding.instrument.lot_size
+    is_rounding = leg is holding.goal.now and not (leg.extra or entry.quantity) and is_many_lots
+    if holding.goal.unit == "fraction" and not (leg.is_firm or leg.has_filled or is_rounding):
         name = "min_notional" if entry.quantity else "lot_size"
         least, notional = plain(getattr(holding.instrument, name)), entry.quantity * desk.unit(holding, leg.price)
         decisions.log_rejected_entry(

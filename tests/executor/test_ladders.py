@@ -49,6 +49,13 @@ def test_a_stop_entry_meets_the_limits_at_the_price_that_triggers_it() -> None:
     assert "max_order_notional" in case.last()
 
 
+def test_a_purchase_keeps_to_its_max_cost_at_the_price_that_triggers_it() -> None:
+    case = Case()
+    stop_entry(case, max_cost=D(210))
+    case.move(200)
+    assert 200 < case.held() * 200 <= 210
+
+
 def test_a_stop_entry_with_a_limit_rests_after_a_gap() -> None:
     case = Case()
     stop_entry(case, limit_price=D(106))

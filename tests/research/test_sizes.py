@@ -234,6 +234,14 @@ def test_a_gap_borrows_nothing(venue: dict[str, int]) -> None:
     assert 0 <= cash_of(run) < 111
 
 
+@pytest.mark.parametrize(("opening", "count"), [(105, 0), (125, 1)])
+def test_only_a_large_cut_gets_a_caveat(opening: int, count: int) -> None:
+    run = replayed(answering([LONG]), [100, opening, opening])
+    said = [each for each in run.caveats if "for lack of cash" in each]
+    assert len(said) == count
+    assert all("A/USD@x on 2024-03-02" in each for each in said)
+
+
 @pytest.mark.parametrize("entry", [Want(LONG, trigger=101), Want(LONG, at="close")])
 def test_no_kind_of_entry_borrows(entry: Want) -> None:
     assert quantities(replayed(answering([entry]), GAP)) == [909]

@@ -103,7 +103,8 @@ NUMBERS = {
     "size or zero": """
         QuoteTicked.bid_size QuoteTicked.ask_size BarClosed.volume OrderFilled.leaves_quantity
         PlacementChanged.filled""",
-    "notional": "ConfirmationRequested.notional OrderRequested.max_notional TradeApproved.max_notional",
+    "notional": "ConfirmationRequested.notional OrderRequested.max_notional TradeApproved.max_notional"
+    " OrderRequested.max_cost TradeApproved.max_cost",
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price

@@ -19,9 +19,8 @@ from quorum.reports.explain.describe import setting_of
 from quorum.reports.measures.answer_coverage import Coverage, in_words, lacks_in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks
-from quorum.reports.measures.routine import SMALL_LOAN
 from quorum.reports.measures.trading_days import TradingDays
-from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.reports.measures.trading_watch import CUT_BELOW, TradingWatch
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -32,9 +31,7 @@ NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the po
 WARM_UP_SHARE = 0.05
 """Share of a run from which a rule's warm-up distorts its figures."""
 CREDIT_SHARE = 0.01
-"""Share of the starting cash below which a negative balance is fees and slippage of a full-size order, not a loan."""
-SMALL_LOAN_SHARE = 0.1
-"""Share of equity up to which a loan is routine: a full-size order takes one when the market opens higher."""
+"""Share of the starting cash below which a negative balance is not worth a warning."""
 OUTSIZED_SHARE = 0.05
 """Share of the orders from which fills that are large for their bars distort a result."""
 SAMPLED_TEXTS = 1_000
@@ -237,8 +234,15 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
         yield f"Entries that {setting_of(limit) or limit} kept smaller than the rule wanted: {count:,}{first}."
     if watch.cut_at_fill:
         yield (
-            f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}. For whole fills,"
-            " leave room under risk.max_position_pct, a contract's `leverage` and the other limits."
+            f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}"
+            f"{_first(*watch.first['cut_at_fill'])}. For whole fills, leave room under risk.max_position_pct, a"
+            " contract's `leverage` and the other limits."
+        )
+    if watch.lacked_cash:
+        yield (
+            f"Purchases that left their position over {1 - CUT_BELOW:.0%} smaller than wanted, for lack of cash:"
+            f" {watch.lacked_cash:,}{_first(*watch.first['lacked_cash'])}. A book borrows only if its signals or weights"
+            " add up to more than 1."
         )
     if watch.missed:
         yield (
@@ -422,8 +426,7 @@ def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: 
         yield f"The account owed {owed:,.2f} {currency} on {day}: its equity was below zero; {NO_MARGIN_CALL}."
     elif not has_margin and lent > CREDIT_SHARE * marks.equity[0]:
         day = formats.day(days.date_of(marks.times, least) * NS_PER_DAY)
-        unpaid = SMALL_LOAN if lent <= SMALL_LOAN_SHARE * marks.equity[least] else "paid no interest on it"
-        yield f"The account owed its broker {lent:,.2f} {currency} on {day}, and {unpaid}."
+        yield f"The account owed its broker {lent:,.2f} {currency} on {day}, and paid no interest on it."
 
 
 def _first(instrument: str, at: int) -> str:

@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FREE_SHORTS = "short positions paid nothing for borrowing"
-SMALL_LOAN = "paid no interest on this small loan"
 _IN_SHORT = {
     FREE_SHORTS: "no fee for borrowing",
-    SMALL_LOAN: "a small free loan",
 }
 """From the most important to the least."""
 _GRAVE = (

@@ -109,13 +109,20 @@ class Holdings:
         """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
         self.has_levels = False
         """Whether a trade had a stop, a take-profit, a limit or a trigger."""
-        self._size = self._size_after_exit = Decimal(0)
+        self._size = self._size_after_exit = self._size_after_entry = Decimal(0)
+
+    @property
+    def is_far_short(self) -> bool:
+        """Whether the position is well below what its last approved entry was to make of it."""
+        return self._size < CUT_BELOW * self._size_after_entry
 
     def approve(self, trade: TradeApproved) -> None:
         """Record when a trade was approved and, for an exit without a limit price, that the exit is under way."""
         self.approved_at.append(trade.observed_at)
         prices = (trade.stop_price, trade.target_price, trade.limit_price, trade.trigger_price)
         self.has_levels |= any((*prices, trade.stop_distance, trade.target_distance))
+        if not trade.reduce_only:
+            self._size_after_entry = (trade.adds_to or 0) + trade.quantity
         if trade.reduce_only and self._size and not trade.limit_price:
             self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
 
@@ -186,6 +193,8 @@ class TradingWatch:
         """Number of shorts that the rule wanted and could not have."""
         self.cut_at_fill = 0
         """Number of entries that would have broken a limit at the price of their fill."""
+        self.lacked_cash = 0
+        """Number of purchases that the cash has left far short of the wanted position."""
         self.vetoed = 0
         """Number of entries that a vote has canceled."""
         self.answered_at = 0
@@ -266,7 +275,12 @@ class TradingWatch:
             self.missed += 1
             self.first.setdefault("missed", (event.key, event.observed_at))
         self.vetoed += event.reason == VETOED
-        self.cut_at_fill += event.reason == AT_LIMIT
+        if event.reason == AT_LIMIT:
+            self.cut_at_fill += 1
+            self.first.setdefault("cut_at_fill", (event.key, event.observed_at))
+        if event.reason == NO_CASH and self.holdings[event.key].is_far_short:
+            self.lacked_cash += 1
+            self.first.setdefault("lacked_cash", (event.key, event.observed_at))
         if event.reason not in (AT_LIMIT, NO_CASH) and self._filling.get(event.key) == event.order:
             self.unfinished += 1
             self.first.setdefault("unfinished", (event.key, event.observed_at))

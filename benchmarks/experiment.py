@@ -23,7 +23,7 @@ import orjson
 from benchmarks.pinned import pinned
 from quorum.replay.synthetic.random_bars import write_bars
 from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
-from quorum.research.experiments.result_store import FILE
+from quorum.storage.study import BACKTESTS
 
 INSTRUMENT = "BTC/USDT@sim"
 BOOK: dict[str, Any] = {
@@ -55,7 +55,7 @@ def write_matrix(folder: Path, backtests: int, days: int) -> Path:
 
 def is_under_way(out: Path) -> bool:
     """Return whether a running experiment has stored some rows. The store itself is locked."""
-    log = out / f"{FILE}-wal"
+    log = out / f"{BACKTESTS}-wal"
     return log.exists() and log.stat().st_size > UNDER_WAY_BYTES
 
 

@@ -97,14 +97,14 @@ class Run:
         """Replay to the end, or until `stop`, write the run's folder, and add the run to the log of trials.
 
         Answers that are missing from the cassette are requested before the replay, and `on_asked` reports progress. An
-        earlier run in the folder is replaced at the end.
+        earlier run in the folder is replaced at the end, unless this one was stopped; see `storage.rundir.newest_run`.
 
         Raises ArchiveError if the folder contains anything but a run or cannot be written, or if the archive cannot be
         read; QuorumError if a verdict is missing and `on_unrecorded` is `fail`, or if it cannot be requested;
         StoppedError if an agent fails. The log up to that point is kept, with the alert about a failed agent. See
         `storage.rundir.new_run` for its place.
         """
-        with gc_paused(), new_run(self.settings.out) as out:
+        with gc_paused(), new_run(self.settings.out, self._is_partial) as out:
             if self.settings.speed is not None and self.settings.cassette is not None:
                 self._ask(on_progress, on_asked)  # a paced replay cannot wait for answers
             try:
@@ -117,6 +117,9 @@ class Run:
                 summary = self._run(out, on_progress)
         record_trials([trial_of_run(self.book, summary)])
         return summary
+
+    def _is_partial(self) -> bool:
+        return self.engine is not None and self.engine.is_partial
 
     def _ask(self, on_progress: Callable[[Progress], None], on_asked: Callable[[Reached], None]) -> None:
         """Request the answers that are missing from the cassette, if the book allows it."""

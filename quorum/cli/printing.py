@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import zip_longest
 from typing import IO, TYPE_CHECKING, NoReturn
@@ -17,6 +17,8 @@ from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from rich.text import Text
 
 FAILED = 1
@@ -103,6 +105,21 @@ def print_columns(rows: Iterable[Sequence[str]]) -> None:
 def _are_figures(cells: Sequence[object]) -> bool:
     """Return whether a column holds numbers, each perhaps with a unit."""
     return bool(cells) and all(_FIGURE.match(str(cell)) and not re.search(r"[a-z]{4}", str(cell)) for cell in cells)
+
+
+def tell_kept(out: Path, written: Path, names: Collection[str] = ()) -> None:
+    """Say what has stayed in `out`: the earlier result, if the new one was `written` elsewhere, or else other files.
+
+    Those are only named if the `names` of the result's own files are given.
+    """
+    from quorum.connectors.external_data import printable
+    from quorum.storage.atomic_folder import other_files
+    from quorum.storage.label import LABEL
+
+    if written != out:
+        tell(f"this result is incomplete, so it is in {written}; the earlier result is still in {out}")
+    elif names and (others := other_files(out, (*names, LABEL))):
+        tell(f"kept in {out} beside the result: {printable(', '.join(others))}")
 
 
 def confirm(question: str, what: str, *, yes: bool) -> None:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import date
 from hashlib import sha256
 from os import fspath
 from pathlib import Path
-from shutil import rmtree
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -29,7 +28,10 @@ from quorum.research.run import Run
 from quorum.research.table import Naming
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.storage.atomic_folder import move_result
 from quorum.storage.book.files import build_book, parse_settings
+from quorum.storage.rundir import RUN_FILES, newest_run
+from quorum.storage.study import STUDY_FILES, newest_study
 from quorum.storage.time_span import parse_span
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.host.functions import as_strategy
@@ -122,8 +124,10 @@ def replay(
     running = Replay(built, settings)
     _warn(running.cautions())
     if (ended := run_with_progress(running)).interrupted:
-        raise KeyboardInterrupt(f"the partial run is in {folder}")
-    run = Run(_renamed(folder, built.name, ended.log_sha256) if out is None and callable(rule) else folder, naming)
+        raise KeyboardInterrupt(f"the partial run is in {newest_run(folder)}")
+    if out is None and callable(rule):
+        folder = _renamed(folder, built.name, ended.log_sha256, RUN_FILES)
+    run = Run(folder, naming)
     _warn((*running.unanswered, *run.caveats))
     return run
 
@@ -199,10 +203,11 @@ def sweep(
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
     outcomes, verdict = run_sweep(data, path, settings, sources, folder, workers, build_alternative)
+    folder = newest_study(folder)
     if len(outcomes) < len(settings):
         raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {folder / TABLE}")
     if out is None and callable(rule):
-        folder = _renamed(folder, f"{built.name}-sweep", (folder / TABLE).read_bytes())
+        folder = _renamed(folder, f"{built.name}-sweep", (folder / TABLE).read_bytes(), STUDY_FILES["sweep"])
     swept = Sweep(folder, outcomes, verdict)
     if caveats is not None:
         swept.caveats = by_importance(*map(caveat_for_frames, (*caveats, *swept.caveats)))
@@ -290,11 +295,11 @@ def _folder(name: str, *inputs: object) -> Path:
     return Path("runs") / f"{name}-{sha256(msgspec.json.encode(inputs, enc_hook=str)).hexdigest()[:10]}"
 
 
-def _renamed(folder: Path, name: str, result: object) -> Path:
+def _renamed(folder: Path, name: str, result: object, files: Collection[str]) -> Path:
     """Move a folder to one that also depends on its result. A function may read what its text does not show."""
-    if (new := _folder(name, folder, result)).exists():
-        rmtree(new)
-    return folder.rename(new)
+    new = _folder(name, folder, result)
+    move_result(folder, new, files)
+    return new
 
 
 def _warn(sentences: Iterable[str]) -> None:

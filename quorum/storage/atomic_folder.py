@@ -1,14 +1,14 @@
 """Writes a command's output into a folder completely or not at all, replacing earlier output.
 
 Files are written to `.writing/` inside the folder, by one command at a time, and moved into place at the end. This
-needs no permission for the parent folder, works on a mount point, and leaves other files in the folder alone.
+needs no permission for the parent folder, works on a mount point, and leaves other files alone, at any depth.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from shutil import rmtree
@@ -20,6 +20,8 @@ from quorum.connectors.files.untrusted_paths import check_plain, is_inside
 from quorum.schemas.errors import ArchiveError, QuorumError
 
 WRITING = ".writing"
+PARTIAL = "partial"
+"""Subfolder for an unfinished result that must not replace the earlier result in its folder."""
 
 
 def is_failed_write(error: BaseException | None) -> TypeGuard[OSError]:
@@ -37,15 +39,14 @@ class NewFolder:
     def __init__(self, out: Path, names: Collection[str]) -> None:
         """Prepare to write to `out`.
 
-        `names` are all files and folders that this kind of command may create and replace there.
+        `names` are the relative paths of all files that this kind of command may create and replace there.
         """
         self.out, self._names = out, names
         self._aside = out / WRITING
         self.path = self._aside / "new"
         """Folder to write to."""
-        self._old = self._aside / "old"
         self._written, self._cleared = self._aside / "written", self._aside / "cleared"
-        """New names of `path`: first when all files are written, then when the old files have been moved away."""
+        """New names of `path`: first when all files are written, then when the old files have been deleted."""
 
     def __enter__(self) -> Self:
         """Create the folder if needed, and lock it.
@@ -56,6 +57,7 @@ class NewFolder:
         if self.out.is_symlink() and any(os.path.lexists(self.out / name) for name in self._names):
             raise ArchiveError(f"{self.out}: is a link to earlier results; to replace them, name their folder itself")
         try:
+            _check_places(self.out, self._names)
             self._lock = self._locked()
             self._move()
             self._tidy()
@@ -67,11 +69,11 @@ class NewFolder:
     def publish(self, below: str = "") -> None:
         """Replace the old files by the new ones.
 
-        With `below`, move the new files to that subfolder and keep the old ones.
+        With `below`, replace only the old files in that subfolder, and move the new files there.
         """
         if below:
-            rmtree(self.out / below, ignore_errors=True)
-            self.path.rename(self.out / below)
+            names = [name.removeprefix(f"{below}/") for name in self._names if name.startswith(f"{below}/")]
+            move_result(self.path, self.out / below, names)
         else:
             self.path.rename(self._written)
             self._move()
@@ -111,21 +113,20 @@ class NewFolder:
                     return lock
 
     def _move(self) -> None:
-        """Do the remaining renames of a `publish`."""
+        """Do the remaining steps of a `publish`."""
         if self._written.exists():
-            self._old.mkdir(exist_ok=True)
+            _check_places(self.out, self._names)
             for name in self._names:
-                with suppress(FileNotFoundError):
-                    (self.out / name).rename(self._old / name)
+                (self.out / name).unlink(missing_ok=True)
+            for folder in _subfolders(self._names):
+                with suppress(OSError):
+                    (self.out / folder).rmdir()  # fails unless empty
             self._written.rename(self._cleared)
         if self._cleared.exists():
-            for path in self._cleared.iterdir():
-                path.rename(self.out / path.name)
-            self._cleared.rmdir()
+            _merge(self._cleared, self.out)
 
     def _tidy(self) -> None:
-        for folder in (self.path, self._old):
-            rmtree(folder, ignore_errors=True)
+        rmtree(self.path, ignore_errors=True)
 
     def _failed(self, error: OSError) -> ArchiveError:
         where = self._named(os.fsdecode(error.filename or self.out))
@@ -133,6 +134,59 @@ class NewFolder:
 
     def _named(self, text: str) -> str:
         return text.replace(str(self.path), str(self.out))
+
+
+def _subfolders(names: Collection[str]) -> list[Path]:
+    """Return the folders on the way to these relative paths, each before the folder that contains it."""
+    return sorted({folder for name in names for folder in Path(name).parents[:-1]}, reverse=True)
+
+
+def _check_places(out: Path, names: Collection[str]) -> None:
+    """Raise ArchiveError if something else is where a file of `names`, or one of their subfolders, belongs."""
+    for path in map(out.joinpath, _subfolders(names)):
+        if path.is_symlink() or path.is_file():
+            raise ArchiveError(f"{path}: is a link or a file, but the result needs a folder there; rename it")
+    for path in map(out.joinpath, names):
+        if path.is_dir() and not path.is_symlink():
+            raise ArchiveError(f"{path}: is a folder, but the result needs a file there; rename it")
+
+
+def _merge(folder: Path, into: Path) -> None:
+    """Move a folder's content into another folder, whose other files stay, and remove it."""
+    for path in folder.iterdir():
+        target = into / path.name
+        if path.is_dir() and target.is_dir() and not (path.is_symlink() or target.is_symlink()):
+            _merge(path, target)
+        else:
+            path.rename(target)
+    folder.rmdir()
+
+
+def move_result(folder: Path, out: Path, names: Collection[str]) -> None:
+    """Move a folder's files to `out`, where they replace the files of `names`. Raises ArchiveError."""
+    with NewFolder(out, names) as new:
+        _merge(folder, new.path)
+        new.publish()
+
+
+def with_subfolders(names: Collection[str], *subfolders: str) -> tuple[str, ...]:
+    """Return the names of a result's files, and the same names in each of the subfolders."""
+    return (*names, *(f"{folder}/{name}" for folder in subfolders for name in names))
+
+
+def other_files(out: Path, names: Collection[str]) -> list[str]:
+    """Return the relative paths of all that is in a folder besides `names`. A subfolder stands for its content."""
+    own_folders = _subfolders(names)
+
+    def below(folder: Path) -> Iterator[str]:
+        for path in sorted(folder.iterdir()):
+            place = path.relative_to(out)
+            if place in own_folders:
+                yield from below(path)
+            elif place.as_posix() not in (*names, WRITING):
+                yield place.as_posix()
+
+    return list(below(out)) if out.is_dir() else []
 
 
 def check_new(out: Path) -> None:

@@ -7,7 +7,7 @@ decoded. Values are not validated again, because Quorum wrote the log.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import reduce
 from itertools import chain, pairwise
@@ -23,7 +23,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import WRITING, NewFolder, is_failed_write
+from quorum.storage.atomic_folder import PARTIAL, WRITING, NewFolder, is_failed_write, with_subfolders
 from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 
 if TYPE_CHECKING:
@@ -53,8 +53,9 @@ EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
 FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
 """Files that are computed from a completed run."""
-RUN_FILES = (BOOK, REPLAYED, SOFTWARE, LOG, FAILED, *FIGURES)
-"""All that a run writes into its folder."""
+_LOG_FILES = (f"{LOG}/{SUMS}", *(f"{LOG}/{topic}.jsonl" for topic in sorted({*FileLog.topics, *DECISION_INPUTS})))
+RUN_FILES = with_subfolders((BOOK, REPLAYED, SOFTWARE, *_LOG_FILES, *FIGURES), FAILED, PARTIAL)
+"""Every file that a run may write into its folder."""
 
 _TYPE = b'{"type":"'
 
@@ -67,27 +68,35 @@ def open_run(folder: Path) -> RunDir:
 
 
 @contextmanager
-def new_run(out: Path) -> Iterator[Path]:
+def new_run(out: Path, is_partial: Callable[[], bool] = lambda: False) -> Iterator[Path]:
     """Yield a folder to write a run to. At the end, the new run replaces an earlier one in `out`.
 
-    If a run fails, its log is kept: in `out`, or in `out/failed` if `out` has a completed run. Raises ArchiveError, and
-    changes nothing, if `out` contains anything but a run or cannot be written.
+    A run that `is_partial` at the end replaces none, and goes to `out/partial` instead. If a run fails, its log is
+    kept: in `out`, or in `out/failed` if `out` has a completed run or the record of a live book. Raises ArchiveError,
+    and changes nothing, if `out` contains files but no run, or cannot be written.
     """
     if out.is_dir() and not (out / BOOK).is_file() and any(path.name != WRITING for path in out.iterdir()):
         raise ArchiveError(f"{out}: contains files, but no run (there is no {BOOK}); choose another folder")
     with NewFolder(out, RUN_FILES) as new:
+        has_run = (out / BOOK).is_file()
+        is_live_record = has_run and not (out / REPLAYED).is_file()
         try:
             yield new.path
         except BaseException as error:
             if (new.path / LOG / SUMS).is_file() and not is_failed_write(error):
                 for name in FIGURES:
                     (new.path / name).unlink(missing_ok=True)
-                subfolder = FAILED if (out / SUMMARY).is_file() else ""
+                subfolder = FAILED if is_live_record or (out / SUMMARY).is_file() else ""
                 new.publish(subfolder)
                 if subfolder:
                     error.add_note(f"its log is in {out / subfolder}, and the previous run is still in {out}")
             raise
-        new.publish()
+        new.publish(PARTIAL if has_run and is_partial() else "")
+
+
+def newest_run(out: Path) -> Path:
+    """Return the folder of the run that `new_run` has just written for `out`: that folder, or `out/partial`."""
+    return out / PARTIAL if (out / PARTIAL / BOOK).is_file() else out
 
 
 class RunDir:

@@ -2,27 +2,40 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
-from typing import Literal
+from typing import Literal, get_args
 
 import msgspec
 
-from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.atomic_folder import PARTIAL, NewFolder, with_subfolders
 from quorum.storage.swept_books import SWEPT
 
 STUDY = "study.json"
 _LUCK = "daily_returns.parquet", "chosen.json"
-_TABLES = "results.parquet", "row_returns.parquet", "finished.sqlite"
+_TABLES = "results.parquet", "row_returns.parquet"
 STUDY_FILES = {
-    "sweep": (STUDY, "sweep.csv", "sweep.html", SWEPT, *_LUCK),
-    "experiment": (STUDY, "experiment.html", "experiment_summary.json", *_TABLES, *_LUCK),
-    "arena": (STUDY, "arena.html", "arena.json"),
+    "sweep": with_subfolders((STUDY, "sweep.csv", "sweep.html", SWEPT, *_LUCK), PARTIAL),
+    "experiment": with_subfolders((STUDY, "experiment.html", "experiment_summary.json", *_TABLES, *_LUCK), PARTIAL),
+    "arena": with_subfolders((STUDY, "arena.html", "arena.json"), PARTIAL),
 }
 """The results that each kind of study writes into its folder. A cassette in that folder is not among them."""
+BACKTESTS = "finished.sqlite"
+"""The finished backtests from which an experiment or an arena resumes."""
+Ending = Literal["unfinished", "some failed", "complete"]
+"""How a study ended, from worst to best. It is unfinished if it was interrupted, or if no row has a result."""
+
+
+def ending_of(have_failed: Collection[bool]) -> Ending:
+    """Return how a study ended that was not interrupted, given for each row whether it failed."""
+    if all(have_failed):
+        return "unfinished"
+    return "some failed" if any(have_failed) else "complete"
 
 
 class StudyRow(msgspec.Struct, frozen=True):
@@ -47,17 +60,35 @@ class Study(msgspec.Struct, frozen=True):
     rows: list[StudyRow]
     is_replayable: bool = False
     """Whether a row can be replayed as a full run. That takes a sweep whose strategy was no function in a notebook."""
+    ending: Ending = "complete"
 
     @classmethod
     def read(cls, folder: Path) -> Study:
         """Read the study in a folder. Raises ArchiveError."""
         try:
             check_plain(folder)
-            return msgspec.json.decode((folder / STUDY).read_bytes(), type=cls)
+            return _decoded(folder)
         except (OSError, *UNREADABLE) as error:
             raise ArchiveError(f"{folder / STUDY}: cannot be read: {error}") from None
 
     def write(self, folder: Path) -> None:
         """Write the study into a folder."""
-        with atomic_write(folder / STUDY) as part:
-            part.write_bytes(msgspec.json.encode(self))
+        (folder / STUDY).write_bytes(msgspec.json.encode(self))
+
+
+def _decoded(folder: Path) -> Study:
+    return msgspec.json.decode((folder / STUDY).read_bytes(), type=Study)
+
+
+def publish_study(new: NewFolder) -> None:
+    """Replace the study in a folder by the one in `new`. If that one ended worse, put it in `partial` instead."""
+    rank = get_args(Ending).index
+    is_worse = False
+    with suppress(FileNotFoundError, *UNREADABLE):  # there is no earlier study, or it is damaged
+        is_worse = rank(_decoded(new.path).ending) < rank(_decoded(new.out).ending)
+    new.publish(PARTIAL if is_worse else "")
+
+
+def newest_study(out: Path) -> Path:
+    """Return the folder of the study that `publish_study` has just written for `out`: that one, or `out/partial`."""
+    return out / PARTIAL if (out / PARTIAL / STUDY).is_file() else out

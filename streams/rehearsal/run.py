@@ -53,7 +53,7 @@ def rehearse(
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
-    with new_run(settings.out) as out, ExitStack() as stack:
+    with new_run(settings.out, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
         figures = strategy.desk.derived(Chart).figures
         if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):

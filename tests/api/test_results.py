@@ -188,6 +188,18 @@ def test_deleting_leaves_the_data_and_the_answers_in_a_folder(toy: Desk) -> None
         assert sorted(each.name for each in Path(folder).iterdir()) == ["a.cassette", "archive"]
 
 
+def test_replacing_and_deleting_a_run_keep_and_name_the_users_files(toy: Desk) -> None:
+    succeed("replay toy.yaml --out runs/one --no-report")
+    mine = ["failed/log/why.txt", "log/a.cassette", "log/notes.txt", "notes.txt"]
+    for path in map(Path("runs/one").joinpath, mine):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    assert ", ".join(mine) in quorum("replay", "toy.yaml", "--out", "runs/one", "--no-report").err
+    listed(toy)
+    assert toy.client.delete("/api/v1/results/run:one").json()["kept"] == mine
+    assert sorted(each for each in Path("runs/one").rglob("*") if each.is_file()) == [Path("runs/one", x) for x in mine]
+
+
 def _behind_a_link(run: Path) -> None:
     run.parent.rename(run.parent.with_name("moved"))
     run.parent.symlink_to("moved")
@@ -198,8 +210,6 @@ def _behind_a_link(run: Path) -> None:
     [
         lambda run: (run / "replay.json").unlink(),  # as in the export of a live book
         lambda run: (run / "summary.json").unlink(),
-        lambda run: (run / "log/a.cassette").touch(),
-        lambda run: (run / "log/bars").mkdir(),
         lambda run: (run / "failed").symlink_to(run.parents[1] / "archives"),
         _behind_a_link,
     ],

@@ -196,6 +196,17 @@ def test_runs_are_sorted_by_a_parameter_named_and_deleted(toy: Page) -> None:
     assert [each.name for each in Path("runs").iterdir()] == ["c"]
 
 
+def test_deleting_a_run_names_the_files_that_stay(toy: Page) -> None:
+    assert quorum("replay", "toy.yaml", "--out=runs/a", "--no-report").code == 0
+    Path("runs/a/log/notes.txt").touch()
+    visit(toy, "books")
+    press(toy, "Edit a")
+    press(toy.get_by_role("dialog"), "Delete…")
+    press(toy.get_by_role("dialog"), "Delete")
+    expect(toy.get_by_role("dialog", name="Other files were kept")).to_contain_text("log/notes.txt")
+    assert_accessible(toy)
+
+
 def test_an_incomplete_run_can_be_named_but_not_deleted(toy: Page) -> None:
     assert quorum("replay", "toy.yaml", "--out=runs/a", "--no-report").code == 0
     Path("runs/a/summary.json").unlink()

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.research.experiments.result_store import FILE, Store
+from quorum.research.experiments.result_store import Store
 from quorum.schemas.errors import ArchiveError, BookError
+from quorum.storage.study import BACKTESTS
 from quorum.strategies.confined_process import confined
 from tests.cli.commands import EXAMPLES, quorum
 from tests.patience import PATIENCE_S
@@ -92,7 +93,7 @@ def test_numba_takes_no_settings_from_the_working_directory() -> None:
 
 def test_an_experiment_writes_through_no_link() -> None:
     Path("runs").mkdir()
-    Path("runs", FILE).symlink_to("../outside")
+    Path("runs", BACKTESTS).symlink_to("../outside")
     with pytest.raises(ArchiveError, match="is a link"):
         Store(Path("runs"))
     assert not Path("outside").exists()

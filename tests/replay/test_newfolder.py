@@ -13,11 +13,11 @@ import pytest
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import WRITING, NewFolder
+from quorum.storage.atomic_folder import WRITING, NewFolder, other_files
 from quorum.storage.book.files import load_book
 from tests.cli.commands import SESSION
 
-NAMES = ("log", "figures", "page")
+NAMES = ("log/a", "log/b", "figures", "page")
 OLD = {"log/a": "old", "log/b": "old", "page": "old", "notes": "mine"}
 NEW = {"log/a": "new", "figures": "new", "notes": "mine"}
 
@@ -59,6 +59,23 @@ def out(tmp_path: Path) -> Path:
 def test_new_output_replaces_the_old_and_keeps_other_files(out: Path) -> None:
     written(out)
     assert held(out) == NEW
+
+
+def test_other_files_stay_at_any_depth(out: Path) -> None:
+    mine = {"log/notes.txt": "mine", "log/old/a": "mine"}
+    write(out, mine)
+    written(out)
+    assert held(out) == NEW | mine
+    assert other_files(out, NAMES) == ["log/notes.txt", "log/old", "notes"]
+
+
+def test_nothing_is_replaced_through_a_link_in_the_folder(tmp_path: Path) -> None:
+    write(tmp_path / "mine", OLD)
+    (tmp_path / "received").mkdir()
+    (tmp_path / "received/log").symlink_to("../mine/log")
+    with pytest.raises(ArchiveError, match="is a link"):
+        written(tmp_path / "received")
+    assert held(tmp_path / "mine/log") == {"a": "old", "b": "old"}
 
 
 def test_a_failed_write_changes_nothing_and_names_the_final_path(out: Path) -> None:

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from datetime import date
 from decimal import localcontext
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -195,6 +196,66 @@ def test_an_interrupt_stops_the_caller_and_keeps_the_partial_result(monkeypatch:
     with pytest.raises(KeyboardInterrupt, match="the partial run is in part"):
         quorum.replay(BOOK, out="part")
     assert quorum.Run("part").caveats[0].startswith("Partial")
+
+
+def _interrupt_backtest(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    """Press Ctrl-C during one of the next backtests, counted from 1."""
+    run_engine = Engine.run
+    numbers = count(1)
+
+    def interrupted(*args: Any) -> Iterator[Any]:
+        is_due = next(numbers) == number
+        for frame in run_engine(*args):
+            if is_due:
+                is_due = False
+                signal.raise_signal(signal.SIGINT)
+            yield frame
+
+    monkeypatch.setattr(Engine, "run", interrupted)
+
+
+@pytest.mark.parametrize(("number", "said"), [(1, "nothing was written"), (2, "swept/partial/sweep.csv")])
+def test_an_interrupted_sweep_keeps_the_finished_one(monkeypatch: pytest.MonkeyPatch, number: int, said: str) -> None:
+    quorum.sweep(BOOK, {"cash": [6_000, 7_000]}, workers=1, out="swept", **SHORT)
+    finished = Path("swept/sweep.csv").read_bytes()
+    _interrupt_backtest(monkeypatch, number)
+    with pytest.raises(KeyboardInterrupt, match=said):
+        quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", **SHORT)
+    assert Path("swept/sweep.csv").read_bytes() == finished
+
+    quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", **SHORT)
+    assert Path("swept/sweep.csv").read_bytes() != finished
+    assert not Path("swept/partial").exists()
+
+
+@pytest.mark.parametrize("divisors", [[0], [0, 10]])
+def test_a_sweep_with_failures_keeps_the_complete_one(divisors: list[int]) -> None:
+    Path("r.py").write_text("from quorum import rule\n@rule\ndef wanted(bar, last, divisor=10): return 1 / divisor")
+    quorum.sweep(BOOK, {"strategy.with.divisor": [5, 20]}, rule="r.py", workers=1, out="swept", **SHORT)
+    finished = Path("swept/sweep.csv").read_bytes()
+    failed = quorum.sweep(BOOK, {"strategy.with.divisor": divisors}, rule="r.py", workers=1, out="swept", **SHORT)
+    assert failed.folder == Path("swept/partial")
+    assert Path("swept/sweep.csv").read_bytes() == finished
+
+
+def test_an_interrupted_run_keeps_the_finished_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    quorum.replay(BOOK, out="run", **SHORT)
+    finished = Path("run/summary.json").read_bytes()
+    _interrupt_backtest(monkeypatch, 1)
+    with pytest.raises(KeyboardInterrupt, match="the partial run is in run/partial"):
+        quorum.replay(BOOK, out="run")
+    assert Path("run/summary.json").read_bytes() == finished
+    assert quorum.Run("run/partial").caveats[0].startswith("Partial")
+
+
+def test_repeating_the_run_of_a_function_keeps_the_users_files() -> None:
+    def wanted(bar: Any, last: Any) -> float:
+        return 0.1
+
+    notes = quorum.replay(BOOK, rule=wanted, **SHORT).folder / "notes.txt"
+    notes.touch()
+    assert quorum.replay(BOOK, rule=wanted, **SHORT).folder == notes.parent
+    assert notes.exists()
 
 
 @pytest.mark.parametrize(

@@ -229,9 +229,17 @@ async def label_result(jobs: Working, sources: Served, result: str, body: LabelR
     return Json(label)
 
 
-@router.delete("/results/{result}", **returns(str))
+class Deleted(msgspec.Struct):
+    """A run or a study that has been deleted."""
+
+    id: str
+    kept: list[str]
+    """What is still in its folder, because it was no part of the result. A subfolder stands for its content."""
+
+
+@router.delete("/results/{result}", **returns(Deleted))
 async def remove_result(jobs: Working, sources: Served, result: str, written_at: WrittenAt = None) -> Json:
-    """Delete a finished run or study in the workspace, and return its id.
+    """Delete a finished run or study in the workspace, and name the other files in its folder, which stay.
 
     Its book, its data and paid answers are kept, and the verdict on luck still counts it as an attempt.
     """
@@ -240,9 +248,9 @@ async def remove_result(jobs: Working, sources: Served, result: str, written_at:
     if written_at not in (None, float(source.written_at)):
         raise HTTPException(HTTPStatus.CONFLICT, f"{result} has been replaced by a newer one; look at it first")
     jobs.workspace.check_own(folder)
-    await asyncio.to_thread(delete_result, folder)
+    kept = await asyncio.to_thread(delete_result, folder)
     sources.remove(result)
-    return Json(result)
+    return Json(Deleted(result, kept))
 
 
 @router.get("/jobs", **returns(list[Job]))

@@ -1,4 +1,4 @@
-"""Deletes a finished run or study. Only files that Quorum wrote as its result go, so data and answers beside them stay.
+"""Deletes a finished run or study. Only files that Quorum wrote as its result go, so any others stay, at any depth.
 
 The log of trials is outside these folders, so the verdict on luck still counts what was deleted.
 """
@@ -10,19 +10,19 @@ from pathlib import Path
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import NewFolder
+from quorum.storage.atomic_folder import NewFolder, other_files
 from quorum.storage.cassette import is_cassette
 from quorum.storage.label import LABEL
 from quorum.storage.replay_inputs import Replayed, local_places
 from quorum.storage.rundir import BOOK, RUN_FILES, SUMMARY, RunDir
-from quorum.storage.study import STUDY_FILES, Study
+from quorum.storage.study import BACKTESTS, STUDY_FILES, Study
 
-_RESUMING = "finished.sqlite-wal"
+_RESUMING = f"{BACKTESTS}-wal"
 """Exists while an experiment runs, and after it was killed."""
 
 
-def delete_result(folder: Path) -> None:
-    """Delete the run or the study in a folder, and the folder if nothing else is in it.
+def delete_result(folder: Path) -> list[str]:
+    """Delete the run or the study in a folder, and return what else is in it. An empty folder is deleted too.
 
     Raises ArchiveError, and deletes nothing, if it is unfinished or irreplaceable, or if a command is writing to it.
     """
@@ -33,12 +33,10 @@ def delete_result(folder: Path) -> None:
     elif (folder / _RESUMING).exists():
         raise ArchiveError(f"{folder}: is an experiment that has not ended; wait for it, or resume it")
     else:
-        names = STUDY_FILES[Study.read(folder).kind]
-    for inner in (each for name in names for each in (folder / name, *(folder / name).glob("*")) if each.is_dir()):
-        if is_cassette(inner) or inner.name not in ("log", "failed"):
-            raise ArchiveError(f"{inner}: may hold data or answers of yours; move it out of the run first")
+        names = (*STUDY_FILES[Study.read(folder).kind], BACKTESTS)
     with NewFolder(folder, (*names, LABEL)) as nothing:
         nothing.publish()
+    return other_files(folder, names)
 
 
 def _check_replaceable(run: Path) -> None:

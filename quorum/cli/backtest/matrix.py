@@ -7,7 +7,7 @@ from pathlib import Path
 
 from loky import cpu_count
 
-from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
 from quorum.display.formats import measured, short_labels
 from quorum.replay.process_pool import LocalPool, Pool
 from quorum.research.experiments.experiment import check_periods, count_rows, preview_of, price_sentence
@@ -17,6 +17,7 @@ from quorum.research.experiments.outputs import PAGE, run_into, shown_metrics
 from quorum.research.experiments.plan import Plan
 from quorum.research.experiments.summary import HOW_RANKED, Summary
 from quorum.schemas.errors import BookError
+from quorum.storage.study import newest_study
 
 SHOWN = 10
 MAX_ROWS = 200_000
@@ -50,7 +51,8 @@ def run_matrix(
         summary, replayed = run_into(folder, plan, folds, pool, cassette)
     _print(summary)
     say(f"{summary.rows:,} rows, {replayed:,} replayed now; ${summary.spent_usd:,.4f} spent on models so far")
-    say(folder / PAGE)
+    say(newest_study(folder) / PAGE)
+    tell_kept(folder, newest_study(folder))
     if summary.failures:
         fail()
 

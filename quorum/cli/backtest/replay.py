@@ -166,6 +166,7 @@ def _check_engine(engine: str, settings: Settings) -> None:
 def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
     """Replay a book through Kafka and print the result."""
     from quorum.replay.progress import replay_progress
+    from quorum.storage.rundir import newest_run
     from quorum.streams.rehearsal.run import rehearse
     from quorum.streams.shutdown import stop_on_signal
 
@@ -176,7 +177,7 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
         print_json(done)
     else:
         events = f"{done.journal_entries:,} events through Kafka, {done.derived_events:,} derived"
-        say(f"{events}, log_sha256 {done.log_sha256}", settings.out)
+        say(f"{events}, log_sha256 {done.log_sha256}", newest_run(settings.out))
     if stopping.is_set():
         raise typer.Exit(INTERRUPTED)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import typer
 
-from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell
+from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell, tell_kept
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -19,7 +19,7 @@ from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.book.book import Book
 from quorum.storage.log import NOT_AUDITABLE
-from quorum.storage.rundir import RunDir
+from quorum.storage.rundir import RUN_FILES, RunDir, newest_run
 
 SHOWN = {
     "total_return_pct": "total return %",
@@ -49,12 +49,14 @@ def print_result(
     book: Book, summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()
 ) -> None:
     """Print a run's summary and where its report is. Exits if the run was interrupted."""
+    folder = newest_run(settings.out)
     if as_json:
-        sys.stdout.write((settings.out / "summary.json").read_text("utf-8"))
+        sys.stdout.write((folder / "summary.json").read_text("utf-8"))
     else:
-        _print_summary(book, summary, settings.out)
-        say(settings.out / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
+        _print_summary(book, summary, folder)
+        say(folder / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
     tell(*remarks)
+    tell_kept(settings.out, folder, RUN_FILES)
     if summary.interrupted:
         raise typer.Exit(INTERRUPTED)
 
@@ -62,6 +64,7 @@ def print_result(
 def completed(book: Book, settings: Settings) -> Summary | Unlogged:
     """Run a backtest with a progress bar, and return its summary without printing it. Exits after Ctrl-C."""
     summary = run_with_progress(Run(book, settings))
+    tell_kept(settings.out, newest_run(settings.out), RUN_FILES)
     if summary.interrupted:
         raise typer.Exit(INTERRUPTED)
     return summary

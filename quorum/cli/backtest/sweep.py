@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
-from quorum.cli.printing import emphasize, fail, print_caveats, print_table, say
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
@@ -61,7 +61,8 @@ def sweep(
 
     Given a book, the command backtests every combination of the values in --vary. Each row of the result equals `quorum
     replay` with those settings. A question to a model that occurs in several rows is asked only once. Ctrl-C keeps the
-    finished rows. `quorum replay FOLDER --row 1` turns the best row into a full run, with a log and a report.
+    finished rows, in FOLDER/partial if FOLDER has a finished sweep. `quorum replay FOLDER --row 1` turns the best row
+    into a full run, with a log and a report.
 
     A matrix is a YAML file that describes a larger experiment (docs/guides/experiments.md). It can also vary books,
     models, periods, seeds and samples, and its `validation` tests the best settings out of sample. Repeat the command
@@ -79,6 +80,7 @@ def sweep(
         from quorum.research.experiments.sweep_runner import PAGE, run_sweep
         from quorum.storage.book.files import build_book, read_settings
         from quorum.storage.book.read_errors import reading
+        from quorum.storage.study import STUDY_FILES, newest_study
 
     with reading(file):
         written = read_yaml(file)
@@ -97,9 +99,11 @@ def sweep(
     settings = settings_of(varied)
     sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)
     folder = out or Path("runs") / f"{file.stem}-sweep"
-    outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
+    with interruptible(f"nothing was written to {folder}"):
+        outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
     _print(outcomes, verdict)
-    say(folder / PAGE)
+    say(newest_study(folder) / PAGE)
+    tell_kept(folder, newest_study(folder), STUDY_FILES["sweep"])
     if len(outcomes) < len(settings):
         fail(f"interrupted; {len(outcomes)} of {len(settings)} settings are complete", code=INTERRUPTED)
 
@@ -111,7 +115,7 @@ def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     from quorum.reports.measures.sweep_outcomes import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
-    labels = short_labels(outcomes[0].setting if outcomes else ())
+    labels = short_labels(outcomes[0].setting)
     rows = (
         (
             *map(str, each.setting.values()),

@@ -9,7 +9,17 @@ import typer
 
 from quorum.cli.model_spending import print_estimate
 from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, pairs
-from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_json, print_table, say, tell
+from quorum.cli.printing import (
+    emphasize,
+    fail,
+    interruptible,
+    print_caveats,
+    print_json,
+    print_table,
+    say,
+    tell,
+    tell_kept,
+)
 from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError
 from quorum.storage.time_span import parse_time
@@ -70,6 +80,7 @@ def arena(
     from quorum.research.arena.contest import Contest
     from quorum.research.arena.entrants import PROTOCOLS, Entries, field_of
     from quorum.storage.book.files import cassette_of
+    from quorum.storage.study import newest_study
 
     cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
@@ -92,7 +103,8 @@ def arena(
         raise BookError(f"{likely}; add --budget-usd with the most that you will spend")
     with interruptible("all answers are kept, so repeat the command to resume"):
         board = contest.run(folder, cassette, cap, lambda: pool_of(None, workers))
-    print_json(board) if as_json else _print(board, folder / PAGE)
+    print_json(board) if as_json else _print(board, newest_study(folder) / PAGE)
+    tell_kept(folder, newest_study(folder))
     if contest.missing or board.excluded:
         fail(f"answers or results are missing for {', '.join(contest.missing | board.excluded)}")
 

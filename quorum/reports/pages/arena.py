@@ -11,11 +11,11 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.formats import NOTHING, number
 from quorum.display.output import json_text
 from quorum.reports.pages.run_report import write_page
-from quorum.storage.study import Study, StudyRow
+from quorum.storage.atomic_folder import NewFolder
+from quorum.storage.study import STUDY_FILES, Ending, Study, StudyRow, publish_study
 
 RESULT, PAGE = "arena.json", "arena.html"
 HEADINGS = (
@@ -138,7 +138,7 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     likeness: list[Likeness]
     second_round: SecondRound | None
 
-    def write(self, folder: Path, curves: list[dict[str, Any]]) -> None:
+    def write(self, folder: Path, curves: list[dict[str, Any]], ending: Ending) -> None:
         """Write the leaderboard into a folder, as an HTML page and as JSON. `curves` are plotly traces of returns."""
         layout = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "hovermode": "x"}
         context = {
@@ -148,8 +148,9 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
             "likeness_headings": LIKENESS_HEADINGS,
             "likeness_legend": LIKENESS_LEGEND,
         }
-        with atomic_write(folder / PAGE) as path:
-            write_page("arena", path, {"traces": curves, "layout": layout}, context, script_of="sweep")
-        Study("arena", self.conclusion, [*self.caveats, LEGEND], [each.row() for each in self.standings]).write(folder)
-        with atomic_write(folder / RESULT) as path:
-            path.write_text(json_text(self), "utf-8")
+        rows = [each.row() for each in self.standings]
+        with NewFolder(folder, STUDY_FILES["arena"]) as new:
+            write_page("arena", new.path / PAGE, {"traces": curves, "layout": layout}, context, script_of="sweep")
+            Study("arena", self.conclusion, [*self.caveats, LEGEND], rows, ending=ending).write(new.path)
+            (new.path / RESULT).write_text(json_text(self), "utf-8")
+            publish_study(new)

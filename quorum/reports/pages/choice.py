@@ -77,12 +77,7 @@ class Choice(NamedTuple):
 
 
 def write_choice(choice: Choice | None, folder: Path) -> None:
-    """Save the competing runs' daily returns and the winner, for later tests of luck.
-
-    Without a winner, delete old files.
-    """
-    for name in (CHOSEN, RETURNS):
-        (folder / name).unlink(missing_ok=True)
+    """Save the competing runs' daily returns and the winner, if there is one, for later tests of luck."""
     if choice is None:
         return
     columns = {

@@ -35,6 +35,7 @@ from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.zones import day_of
+from quorum.storage.study import ending_of
 from quorum.storage.trial_log import count_trials, record_trials
 
 DAYS_PER_QUESTION = 0.3
@@ -176,7 +177,9 @@ class Contest:
         )
         styles = dict(zip(results, cycle(LINES), strict=False)) | {COIN: ("dot", "hold"), HOLD: ("solid", "hold")}
         curves = [line_of(name, hue, dash, [median_sample(results[name])]) for name, (dash, hue) in styles.items()]
-        board.write(folder, curves)
+        failed = self.missing.keys() | excluded.keys()
+        entrants = (self._rows.keys() | failed) - {COIN}
+        board.write(folder, curves, ending_of([name in failed for name in entrants]))
         return board
 
     def _excluded(self, results: Results) -> Iterator[tuple[str, str]]:

@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.formats import day
 from quorum.replay.process_pool import Pool
 from quorum.reports.measures.metrics import METRICS, Metric
@@ -33,28 +32,27 @@ from quorum.research.experiments.scoring import DRAWDOWN, winner
 from quorum.research.experiments.summary import HOW_RANKED, Summary, choice_of, summarize
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
-from quorum.storage.study import Study, StudyRow
+from quorum.storage.atomic_folder import NewFolder
+from quorum.storage.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
 
 RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
 MAX_PATHS_DRAWN = 30
 
 
 def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: Summary) -> None:
-    """Write an experiment's result tables, HTML page and summary into its folder, the summary last."""
+    """Write an experiment's result tables, HTML page and summary into an empty folder."""
     rows = sorted(runner.outcomes, key=repr)
-    with atomic_write(folder / RESULTS) as path:
-        pq.write_table(_results(runner, folds, found, rows), path, compression="zstd")
-    with atomic_write(folder / RETURNS) as path:
-        pq.write_table(_returns([runner.outcomes[row] for row in rows]), path, compression="zstd")
+    pq.write_table(_results(runner, folds, found, rows), folder / RESULTS, compression="zstd")
+    pq.write_table(_returns([runner.outcomes[row] for row in rows]), folder / RETURNS, compression="zstd")
     write_choice(choice_of(runner, found.ranking), folder)
     chart = {"traces": _traces(runner, folds, found), "layout": _LAYOUT}
     context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
-    with atomic_write(folder / PAGE) as path:
-        write_page("experiment", path, chart, context | {"has_chart": bool(chart["traces"])}, script_of="sweep")
+    write_page("experiment", folder / PAGE, chart, context | {"has_chart": bool(chart["traces"])}, script_of="sweep")
     ranking = [StudyRow(dict(each.setting), dict(each.metrics), each.excluded) for each in summary.ranking]
-    Study("experiment", f"{summary.conclusion} {summary.out_of_sample}".strip(), summary.caveats, ranking).write(folder)
-    with atomic_write(folder / SUMMARY) as path:
-        path.write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
+    verdict = f"{summary.conclusion} {summary.out_of_sample}".strip()
+    ending = ending_of([bool(each.failure) for each in runner.outcomes.values()])
+    Study("experiment", verdict, summary.caveats, ranking, ending=ending).write(folder)
+    (folder / SUMMARY).write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
 
 
 def shown_metrics(summary: Summary) -> list[Metric]:
@@ -136,5 +134,7 @@ def run_into(folder: Path, plan: Plan, folds: Folds, pool: Pool, cassette: Path)
         if not runner.books:  # probably a misspelled setting
             raise BookError(next(iter(runner.outcomes.values())).failure)
         summary = summarize(runner, folds, found, asker.spent())
-        write_outputs(folder, runner, folds, found, summary)
+        with NewFolder(folder, STUDY_FILES["experiment"]) as new:
+            write_outputs(new.path, runner, folds, found, summary)
+            publish_study(new)
     return summary, runner.replayed

@@ -12,8 +12,8 @@ import msgspec
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.study import BACKTESTS
 
-FILE = "finished.sqlite"
 _SETUP = (
     "PRAGMA locking_mode = EXCLUSIVE",
     "PRAGMA journal_mode = WAL",
@@ -34,8 +34,8 @@ class Store:
         check_plain(folder)
         folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
-        (folder / FILE).touch()  # unlike SQLite's, its error says why
-        self._database = sqlite3.connect(folder / FILE, timeout=0, isolation_level=None)
+        (folder / BACKTESTS).touch()  # unlike SQLite's, its error says why
+        self._database = sqlite3.connect(folder / BACKTESTS, timeout=0, isolation_level=None)
         try:
             for statement in _SETUP:
                 self._execute(statement)
@@ -67,4 +67,4 @@ class Store:
         except sqlite3.DatabaseError as error:
             if error.sqlite_errorcode == sqlite3.SQLITE_BUSY:
                 raise ArchiveError(f"{self.folder}: another process is running this experiment; wait for it") from None
-            raise ArchiveError(f"{self.folder / FILE}: {error}; choose another folder with --out") from None
+            raise ArchiveError(f"{self.folder / BACKTESTS}: {error}; choose another folder with --out") from None

@@ -25,7 +25,7 @@ from quorum.research.experiments.sweep import ask_models, book_with, sweep_books
 from quorum.schemas.book.book import Book
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.book.files import build_book
-from quorum.storage.study import STUDY_FILES, Study, StudyRow
+from quorum.storage.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
 from quorum.storage.swept_books import SweptBooks
 from quorum.storage.trial_log import record_trials
 from quorum.strategies.host.loading import is_function
@@ -45,7 +45,8 @@ def run_sweep(
     """Run a sweep with a progress bar, count its backtests in the log of trials, and write its results to `folder`.
 
     Return the result of each combination, and the verdict on whether the best could be luck. `data` are the book's
-    settings as the file `path` would contain them. After Ctrl-C, only finished backtests count.
+    settings as the file `path` would contain them. After Ctrl-C, only finished backtests count; without any, the
+    KeyboardInterrupt is raised and nothing is written. `newest_study` says where the results are.
     """
     build = partial(build_book, path=path)
     book, of_models = build(data), []
@@ -60,6 +61,8 @@ def run_sweep(
         for outcome in running:
             outcomes.append(outcome)
             advance(1)
+    if not outcomes:
+        raise KeyboardInterrupt("no setting is complete, so nothing was written")
     pa.default_memory_pool().release_unused()  # the verdict needs the room that the market data had
     record_trials(outcome.trial for outcome in outcomes)
     choice = choice_of_sweep(book, outcomes)
@@ -72,11 +75,13 @@ def run_sweep(
         rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
         caveats = [*verdict.caveats, *sweep_caveats(outcomes)]
         is_replayable = not any(map(is_function, book.code))
-        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows)), is_replayable).write(new.path)
+        is_interrupted = len(outcomes) < len(settings)
+        ending = "unfinished" if is_interrupted else ending_of([bool(each.failure) for each in outcomes])
+        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows)), is_replayable, ending).write(new.path)
         book_of = dict(zip(map(id, outcomes), books, strict=False))  # Ctrl-C leaves fewer outcomes
         results = [(book_of[id(each)], each.fills, each.end_equity, each.failure) for each in rows]
         SweptBooks.of(sources.replayed(), results).write(new.path)
-        new.publish()
+        publish_study(new)
     return outcomes, verdict
 
 

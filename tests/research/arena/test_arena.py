@@ -124,6 +124,13 @@ def test_each_sample_and_prompt_is_a_call_that_is_priced_and_paid_for_once() -> 
 
 
 @pytest.mark.slow
+def test_an_arena_with_missing_results_keeps_the_complete_one() -> None:
+    complete, _ = arena("--samples=1", *voters(even="k % 2"))
+    failed, _ = arena("--samples=1", *voters(down="1 / 0"), code=1)
+    assert json.loads(Path("runs/b-arena/arena.json").read_text()) == complete
+    assert json.loads(Path("runs/b-arena/partial/arena.json").read_text()) == failed
+
+
 def test_failures_are_counted_and_nobody_wins_by_silence() -> None:
     entered = voters(flaky="1 / (k % 10)", down="1 / 0")
     board, rows = arena("--samples=1", "--set=consensus.fallback=trend", *entered, code=1)

@@ -26,6 +26,7 @@ from quorum.research.experiments.plan import SEEDED
 from quorum.research.experiments.result_store import Store
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.storage.cassette import read_entries
+from quorum.storage.study import newest_study
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 from tests.replay.cassettes import model
@@ -72,7 +73,7 @@ class Lab:
         self.replayed = 0
         result = quorum(*self.command(**matrix))
         assert result.code == code, result
-        return dict(json.loads((self.out / SUMMARY).read_text()))
+        return dict(json.loads((newest_study(self.out) / SUMMARY).read_text()))
 
     def replays(self, **matrix: object) -> int:
         self.summary(0, **matrix)
@@ -152,6 +153,12 @@ def test_an_invalid_candidate_fails_alone(lab: Lab) -> None:
     summary = lab.summary(1, parameters={"risk.order_pct": ["<i>much", 5]})
     assert [one["excluded"] for one in summary["ranking"]] == ["", "failed"]
     assert "<i>much" not in (lab.out / PAGE).read_text()
+
+
+def test_an_experiment_with_failures_keeps_the_complete_one(lab: Lab) -> None:
+    complete = lab.summary(parameters=SIZES)
+    assert lab.summary(1, parameters={"risk.order_pct": ["much", 5]})["failures"]
+    assert json.loads((lab.out / SUMMARY).read_text()) == complete
 
 
 @pytest.mark.slow

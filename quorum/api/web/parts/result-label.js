@@ -51,19 +51,36 @@ function edit(result) {
 
 function confirmDeleting(results) {
   const left = [...results];
+  const remaining = [];
   async function remove() {
-    for (; left.length; left.shift()) await send("DELETE", apiUrl(pathOf(left[0].id), { written_at: left[0].written_at }));
+    for (; left.length; left.shift()) {
+      const { id, kept } = await send("DELETE", apiUrl(pathOf(left[0].id), { written_at: left[0].written_at }));
+      if (kept.length) remaining.push(`${folderName(id)}: ${kept.join(", ")}`);
+    }
     announce("Deleted");
     if (results.some(({ id }) => id === current().study)) location.assign(url({ page: "books" }));
   }
   const isOne = results.length === 1;
-  ask(`Delete ${isOne ? bookName(results[0].id) : format.plural(results.length, "run")}?`,
+  const dialog = ask(`Delete ${isOne ? bookName(results[0].id) : format.plural(results.length, "run")}?`,
     [
       !isOne && h("p.subject", results.map(({ id }) => bookName(id)).join(", ")),
       h("p", "The results are removed from the disk. This cannot be undone."),
-      caption("Books, data and paid answers are kept. The verdict on luck still counts what you have tried."),
+      caption("Books, data, paid answers and your own files are kept. The verdict on luck still counts what you have tried."),
     ],
     h("button.primary.danger", "Delete"), remove);
+  dialog.addEventListener("close", () => dialog.open || showKept(remaining.splice(0)));
+}
+
+/** Name the files that have stayed in the folders of deleted results, if any have. */
+function showKept(lines) {
+  if (!lines.length) return;
+  const title = "Other files were kept";
+  const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.remove() },
+    h("div.stack", h("h2", title),
+      h("p", "The results are deleted. These files were no part of them, and are still in their folders:"),
+      lines.map((line) => h("p.subject", line)),
+      h("div.controls", button("Close", () => dialog.close(), { autofocus: true }))));
+  document.body.appendChild(dialog).showModal();
 }
 
 /** Build the button that names, annotates or deletes a run or a study, as /api/v1/books lists it. */

@@ -18,7 +18,9 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.storage.atomic_folder import NewFolder
+from quorum.storage.atomic_folder import NewFolder, other_files
+from quorum.storage.label import LABEL
+from quorum.storage.rundir import BOOK, RUN_FILES
 
 RULE, MODELS = "boost.py", "boost.json"
 
@@ -46,7 +48,10 @@ def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequen
     cost_bps = max(round_trip_bps(book, book.instruments[k], price) for k, price in examples.first_prices.items())
     models = [{"since": each.since, "trees": each.trees} for each in periods]
     accuracy, always_up = hit_rates(examples, periods[:-1])
-    with NewFolder(out, (RULE, MODELS, CARD, "run")) as new:
+    backtest = [*RUN_FILES, LABEL]
+    if other_files(out / "run", backtest):
+        backtest.remove(BOOK)  # without it, the next backtest would refuse a folder that has the user's files
+    with NewFolder(out, (RULE, MODELS, CARD, *(f"run/{name}" for name in backtest))) as new:
         (new.path / RULE).write_bytes(source.encode())
         saved = {"cost_bps": cost_bps, "models": models}
         (new.path / MODELS).write_bytes(msgspec.json.encode(saved))

@@ -31,7 +31,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
     venue_time,
 )
 from quorum.connectors.feeds.corporate_actions import actions_of, local_date, restated
-from quorum.connectors.feeds.market_events import bar_of, converted
+from quorum.connectors.feeds.market_events import bar_of, converted, widening_of
 from quorum.connectors.feeds.protocol import Newest, Sink
 from quorum.connectors.feeds.trade_feed import MAX_PAGES
 from quorum.connectors.feeds.watchdog import IN_FLIGHT_NS, LULL_NS, InstrumentWatch, try_request
@@ -327,6 +327,8 @@ class Bars:
             if opened_ms >= self._next_ms and (
                 bar := converted(self._sink, f"{self._key}: a bar", seen.candle, convert)
             ):
+                if widening := widening_of(seen.candle, bar):
+                    self._sink.alert(self._key, "info", widening)
                 self._sink.put(bar)
                 self._watch.on_bar(bar)
                 self._next_ms, self._in_a_row = bar.occurred_at // NS_PER_MS, self._in_a_row + 1

@@ -39,7 +39,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
     why_no_rates,
 )
 from quorum.connectors.feeds.corporate_actions import PAUSE_S, TRIES, ActionGate, actions_of, local_date, restated
-from quorum.connectors.feeds.market_events import Fields, bar_of, converted, quote_of
+from quorum.connectors.feeds.market_events import Fields, bar_of, converted, quote_of, widening_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.trade_feed import TradeFeed
@@ -139,6 +139,7 @@ class Exchange:
                 if continues or now < final_at or await venue_time(venue, now) < final_at:
                     rows = rows[:-1]
                 if bars := [bar_of(row, each.id, bar_ns, now) for row in rows[-count:]]:
+                    warnings += filter(None, map(widening_of, rows[-count:], bars))
                     end = max([bars[-1].occurred_at, *(x.occurred_at for x in made if x.action == "split")])
                     found[each.id] = Past(bars, None if actions is None else [x for x in made if x.occurred_at <= end])
         except FeedError:

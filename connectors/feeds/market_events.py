@@ -6,10 +6,11 @@ from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import Any
 
+from quorum.connectors.external_data import utc
 from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.protocol import Sink
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, E, market_id
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked, depth_of
+from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked, depth_of, widened_range
 from quorum.schemas.fields import INT64_MAX
 
 Fields = dict[str, Any]
@@ -57,11 +58,26 @@ def quote_of(ticker: Fields, key: str, now: int, traits: Traits, unnumbered: int
 
 
 def bar_of(candle: Sequence[Any], key: str, interval_ns: int, now: int) -> BarClosed:
-    """Return the event of a ccxt candle: opening time in ms, open, high, low, close, volume."""
+    """Return the event of a ccxt candle: opening time in ms, open, high, low, close, volume.
+
+    Its range is widened to include the open and the close; `widening_of` says whether it was.
+    """
     opened_at, named = _ns(candle[0]), dict(zip((*_OHLC, "volume"), candle[1:], strict=False))
     envelope = _envelope(key, f"bar{interval_ns // NS_PER_S}", opened_at, opened_at + interval_ns, now)
     prices: Fields = {name: _float(named, name) for name in _OHLC}
+    prices["high"], prices["low"] = widened_range(*prices.values())
     return BarClosed(**envelope, interval_ns=interval_ns, **prices, volume=float(named.get("volume") or 0))
+
+
+def widening_of(candle: Sequence[Any], bar: BarClosed) -> str:
+    """Return a sentence that names a bar if its range is wider than that of its candle, and else an empty string."""
+    high, low = map(float, candle[2:4])
+    if not (bar.high > high or bar.low < low):
+        return ""
+    return (
+        f"{bar.key}: the bar of {utc(bar.occurred_at - bar.interval_ns)} opens at {bar.open} and closes at {bar.close},"
+        f" so its range of {low} to {high} was widened"
+    )
 
 
 def _envelope(key: str, kind: str, number: int, at: int, now: int) -> Fields:

@@ -28,6 +28,7 @@ Columns = Mapping[str, npt.NDArray[Any]]
 Mask = npt.NDArray[np.bool_]
 Ints = npt.NDArray[np.int64]
 Floats = npt.NDArray[np.float64]
+OUTSIDE_RANGE = "lies outside low to high"
 
 
 class Check(NamedTuple):
@@ -57,7 +58,7 @@ def _bounded(field: str, bounds: Range) -> Check:
 
 
 def _in_range(field: str) -> Check:
-    return Check(field, "lies outside low to high", lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
+    return Check(field, OUTSIDE_RANGE, lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
 
 
 def _skewed(columns: Columns) -> Mask:

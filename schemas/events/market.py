@@ -15,6 +15,22 @@ from quorum.schemas.fields import PRICE, Depth, FundingRate, MarketPrice, Name, 
 FUNDING = "funding"
 DEPTH_IMBALANCE = "quote.depth_imbalance"
 BAD_DEPTH = "is not bid, ask, bid size and ask size of each further level, with falling bids and rising asks"
+MAX_OUTSIDE_FACTOR = 2
+"""An open or a close above this multiple of its bar's high, or below the low divided by it, is taken for an error."""
+
+
+def widened_range(open_: float, high: float, low: float, close: float) -> tuple[float, float]:
+    """Return a bar's high and low, moved to an open or a close that lies outside them, as a settlement price can.
+
+    The range of an impossible bar is returned as it is, so that the bar still fails its checks.
+    """
+    top = max(high, open_, close)
+    bottom = min(low, open_, close)
+    if low > 0:
+        is_possible = top <= high * MAX_OUTSIDE_FACTOR and bottom >= low / MAX_OUTSIDE_FACTOR
+    else:  # a factor says nothing about prices around zero, so they are measured by the largest
+        is_possible = max(top - high, low - bottom) <= max(high, -low) * (MAX_OUTSIDE_FACTOR - 1)
+    return (top, bottom) if is_possible and low <= high else (high, low)
 
 
 def depth_of(bids: Sequence[Sequence[float]], asks: Sequence[Sequence[float]]) -> tuple[float, ...]:

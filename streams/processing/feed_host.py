@@ -12,9 +12,10 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from logging import INFO, WARNING, getLogger
 from typing import Any, NamedTuple
 
+from quorum.connectors.external_data import utc
 from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream, price_of
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.checks import check
+from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import QuoteTicked
@@ -105,7 +106,8 @@ class HostSink:
         try:
             check(event)
         except RefusedError as error:
-            self.refuse(str(error))
+            is_dated = EARLIEST_NS < event.occurred_at < LATEST_NS
+            self.refuse(str(error), f"{event.key} at {utc(event.occurred_at)}" if is_dated else "")
             return
         stream = (type(event), event.key)
         if not self._recent_ids.add(event.id):

@@ -66,7 +66,9 @@ def test_json_output_has_one_report_per_line(tmp_path: Path) -> None:
     (line,) = result.stdout.splitlines()
     report = msgspec.json.decode(line, type=Report)
     assert (report.rows_read, report.rows_kept, report.rows_dropped) == (3, 2, 1)
-    assert json.loads(line)["dropped"]["open is not a price between 1e-18 and 1e12"]["example"] == "row 3: open nan"
+    assert json.loads(line)["dropped"]["open is not a price between 1e-18 and 1e12"]["example"].endswith(
+        "line 4: open nan"
+    )
 
 
 @pytest.mark.parametrize(

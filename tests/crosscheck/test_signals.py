@@ -217,3 +217,11 @@ def test_a_sweep_takes_alternative_signals_and_weights() -> None:
         rows = api.sweep(bars=bars, vary={kind: named}, workers=1).results.to_pylist()
         alone = {name: api.replay(bars=bars, **{kind: each}).summary.end_equity for name, each in named.items()}
         assert {row[kind]: row["end_equity"] for row in rows} == pytest.approx(alone, abs=0.005)
+
+
+@pytest.mark.parametrize("name", ["Price", "Close", "Volume", "Ticker"])
+@pytest.mark.parametrize("is_text", [False, True])
+def test_dates_may_be_headed_like_a_price_or_a_symbol(name: str, is_text: bool) -> None:
+    bars = ONE.set_axis(DAYS.astype(str) if is_text else DAYS).rename_axis(name)
+    for given in (bars, bars.Close, {"A": bars}):
+        assert len(api.replay(bars=given, signal=bars.Close > 0).fills) == 1

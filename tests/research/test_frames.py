@@ -52,6 +52,20 @@ def test_a_frame_with_its_own_times_is_a_series(tmp_path: Path, monkeypatch: pyt
     assert run.fills.column("price").to_pylist() == pytest.approx([100.625], abs=0.03)  # known after its close
 
 
+@pytest.mark.parametrize(("close", "fate"), [(110.0, "repaired"), (1_010.0, "dropped")])
+def test_a_faulty_bar_is_named_by_symbol_and_date(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close: float, fate: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    days = np.arange("2024-03-04", "2024-06-12", dtype="datetime64[D]")
+    prices = {"open": 100.0, "high": 103.0, "low": 99.0, "close": 101.0}
+    sound = {"date": days} | {name: np.full(len(days), price) for name, price in prices.items()}
+    faulty = sound | {"close": np.where(days == np.datetime64("2024-04-13"), close, 101.0)}
+    run = api.replay(bars={"AAA": pa.table(sound), "BBB": pa.table(faulty)}, rule="ema_cross")
+    (caveat,) = (each for each in run.caveats if "BBB on 2024-04-13: " in each)
+    assert fate in caveat
+
+
 @pytest.mark.parametrize(
     ("arguments", "refusal"),
     [

@@ -22,7 +22,7 @@ from quorum.archive.backfill.progress import BackfillRequest, CompletedSpans, Sp
 from quorum.archive.column_checks import Ints
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.raw_tables import with_positions
-from quorum.archive.importers.report import Dropped, Gaps, Report
+from quorum.archive.importers.report import NAMED_BARS, Finding, Gaps, Report
 from quorum.archive.importers.row_statistics import gaps
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.settings import Settings
@@ -58,7 +58,8 @@ class Outcome:
     fetched: list[Span] = field(default_factory=list)
     rows: int = 0
     """Number of rows added to the archive."""
-    dropped: dict[str, Dropped] = field(default_factory=dict)
+    dropped: dict[str, Finding] = field(default_factory=dict)
+    widened: Finding | None = None
     files: int = 0
     gaps: Gaps | None = None
     """Gaps in the whole requested time, whether fetched now or earlier."""
@@ -249,9 +250,8 @@ class _Job:
         fetched = pa.table(columns, schema=schema.set(place, pa.field("key", pa.string())))
         table = pa.concat_tables([*(read_columns(file, schema.names) for file in files), fetched])
         report = Report(source=request.source, kind=request.kind)
-        rows = examine(
-            Batch(Settings(kind="bars" if request.kind == "bars" else "ticks"), report, with_positions(table))
-        )
+        settings = Settings(kind="bars" if request.kind == "bars" else "ticks", is_own_file=False)
+        rows = examine(Batch(settings, report, with_positions(table)))
         if rows.num_rows:
             keys = write(self.store, request.kind, rows, request.source)
             for outdated in sorted({file.name for file in files}.difference(keys)):
@@ -261,7 +261,17 @@ class _Job:
         outcome.fetched.append(portion)
         outcome.rows += rows.num_rows - (table.num_rows - fetched.num_rows)
         for reason, dropped in report.losses.items():  # exact duplicates are expected: pages and portions overlap
-            outcome.dropped.setdefault(reason, Dropped(0, dropped.example)).rows += dropped.rows
+            outcome.dropped[reason] = _joined(outcome.dropped.get(reason), dropped)
+        if report.widened:
+            outcome.widened = _joined(outcome.widened, report.widened)
+
+
+def _joined(known: Finding | None, new: Finding) -> Finding:
+    """Return the sum of a portion's finding and that of the earlier portions, which may name enough rows already."""
+    if known is None:
+        return new
+    example = f"{known.example}; {new.example}" if known.rows < NAMED_BARS else known.example
+    return Finding(known.rows + new.rows, example)
 
 
 def _files(root: Root, request: BackfillRequest, at_ns: int) -> list[SourceFile]:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from quorum.archive.backfill.progress import BackfillRequest, Span
 from quorum.archive.backfill.stocks import fetch_stock, write_stock
+from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
 from quorum.archive.instruments.evidence import Evidence
@@ -106,9 +107,11 @@ def _of_stock(ticker: Ticker, span: Span, into: Path) -> Prices:
     stock = fetch_stock(ticker.venue, ticker.base, *(datetime.fromtimestamp(at / NS_PER_S, UTC) for at in span))
     instrument = f"{ticker.base}/{stock.currency}@{ticker.venue}"
     facts = {"kind": "stock"} | ({"exchange": "US"} if ticker.is_us_stock else {})
-    settings = Settings(kind="auto", instrument=instrument, define=facts, interval_ns=NS_PER_DAY, max_lost_pct=100)
+    settings = Settings(
+        kind="auto", instrument=instrument, define=facts, interval_ns=NS_PER_DAY, max_lost_pct=100, is_own_file=False
+    )
     reports = list(import_files(write_stock(stock, into, instrument), into, settings))
-    warnings = [f"{each.rows:,} rows are dropped: {why}" for one in reports for why, each in one.dropped.items()]
+    warnings = [text for each in reports for text in findings_in_words(each.kind, each.dropped, each.widened)]
     warnings += (f"the {action} of {day} is left out" for day, action, value in stock.actions if value is None)
     return Prices(instrument, stock.name, warnings)
 
@@ -132,7 +135,7 @@ async def _of_coin(ticker: Ticker, span: Span, into: Path) -> Prices:
         outcome = await backfill(venue, store, request)
         if not define_market(store, request, venue.facts(), Evidence({})):
             raise ArchiveError(f"{ticker.venue} has no prices of {symbol} in this period; choose a later one")
-    warnings = [f"{each.rows:,} rows are dropped: {why}" for why, each in outcome.dropped.items()]
+    warnings = findings_in_words("bars", outcome.dropped, outcome.widened)
     if outcome.gaps and outcome.gaps.holes:
         warnings.append(f"some days are missing; `quorum data check {into}` lists them")
     return Prices(request.instrument, COIN_NAMES.get(ticker.base, ""), warnings)

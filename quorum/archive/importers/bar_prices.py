@@ -11,16 +11,9 @@ from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.numbers import is_blank
-from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.layout import by_value
 from quorum.schemas.base import NS_PER_DAY
 
-NOISE = 1e-9
-"""Relative error of prices that were computed, as by an adjustment."""
-MAX_OUTSIDE = 0.03
-"""How far an open or a close may lie outside its bar's range, relative to the price, and still be believed."""
-MAX_WIDENED_SHARE = 0.25
-"""If more bars than this share have a price outside their range, the columns are probably mixed up."""
 _FILLS = "which also stands for the open, high and low, so orders fill at the next close and stops see only closes"
 
 
@@ -43,7 +36,7 @@ def bar_prices(columns: Picked, written: Picked, batch: Batch) -> Picked:
         for key in pc.unique(columns["key"]).to_pylist():
             batch.report.unmodeled.setdefault(key, {})["only closes"] = []
         return dict.fromkeys(OHLC, columns[names["close"]])
-    return _widened(found, columns[ROW], batch)
+    return found
 
 
 def _completed(prices: Picked, cells: list[pa.ChunkedArray], columns: Picked, batch: Batch) -> Picked:
@@ -60,23 +53,3 @@ def _completed(prices: Picked, cells: list[pa.ChunkedArray], columns: Picked, ba
         firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
         batch.report.unmodeled.setdefault(key, {})["some closes"] = at[firsts].tolist()
     return {price: pc.if_else(is_bare, prices["close"], column) for price, column in prices.items()}
-
-
-def _widened(prices: Picked, rows: pa.ChunkedArray, batch: Batch) -> Picked:
-    """Widen the range of bars whose open or close lies just outside it, as in 3 % of the days of Yahoo's currencies."""
-    first, high, low, last = (np.asarray(prices[price]) for price in OHLC)
-    top, bottom = np.maximum(first, last), np.minimum(first, last)
-    if not (is_outside := (top > high) | (bottom < low)).any():
-        return prices
-    with np.errstate(all="ignore"):
-        excess = np.maximum(top - high, low - bottom) / np.abs(last)
-    is_noise = is_outside & (excess <= NOISE)
-    is_near = (excess > NOISE) & (excess <= MAX_OUTSIDE) & (low <= high)
-    is_near &= np.mean(excess > NOISE) <= MAX_WIDENED_SHARE
-    if is_near.any():
-        batch.note(
-            f"{is_near.sum():,} bars open or close outside their range, by up to {100 * excess[is_near].max():.2g} %,"
-            f" so their high or low was moved to that price (first: row {rows[int(is_near.argmax())]})"
-        )
-    bounds = {"high": np.maximum(high, top), "low": np.minimum(low, bottom)}
-    return prices | {name: pc.if_else(is_noise | is_near, bound, prices[name]) for name, bound in bounds.items()}

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.column_checks import Mask
+from quorum.archive.column_checks import Ints, Mask
+from quorum.archive.importers.column_types import is_text, strings
 from quorum.archive.importers.raw_tables import NO_ROWS, ROW
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import NAMED_BARS, Report
 from quorum.archive.importers.settings import Settings
 from quorum.archive.importers.vendors import UNKNOWN, Vendor
 from quorum.archive.instruments.definition import Facts
 from quorum.archive.instruments.evidence import Clues
+from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 
 TIMES = ("occurred_at", "observed_at")
+WRITTEN_SYMBOL = "#symbol"
+"""Column of bars with the symbol as the source spells it, for messages."""
 SKEW_WITNESSES = 10
 GLITCH_NS = 10 * NS_PER_MS
 MAX_FOUND_SKEW_MS = 60_000
@@ -42,6 +47,8 @@ class Batch:
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
     time_cells: pa.Table | None = None
     """`#row` and the cells with each row's time as the file has them, for messages."""
+    rowless_lines: Ints | None = None
+    """For a CSV file, the numbers of the lines that are no rows, such as the header."""
     vendor: Vendor = UNKNOWN
     told: Facts = field(default_factory=dict)
     """What the file tells about all of its instruments."""
@@ -64,10 +71,58 @@ class Batch:
         table, bad = self.table, np.zeros(self.table.num_rows, np.bool_)
         for name, reason, mask in faults:
             if len(new := np.flatnonzero(mask & ~bad)):
-                example = f"row {table[ROW][new[0]].as_py()}: {name} {table[name][new[0]].as_py()!r}"
-                self.report.drop(f"{name} {reason}", len(new), example)
+                examples = self.examples(new, partial(self._value, name))
+                self.report.drop(f"{name} {reason}", len(new), *examples)
                 bad |= mask
         self.table = table.filter(pa.array(~bad)) if bad.any() else table
+
+    def examples(self, places: Ints, describe: Callable[[int], str]) -> list[str]:
+        """Name the first of the rows at these places of the table, or the first few bars, and `describe` each."""
+        if self.kind != "bars":
+            return [f"{self.place_of(self.table[ROW][places[0]].as_py())}: {describe(places[0])}"]
+        named = [f"{self._bar_name(at)}: {describe(at)}" for at in places[:NAMED_BARS]]
+        return [*named, f"and {len(places) - NAMED_BARS:,} more"] if len(places) > NAMED_BARS else named
+
+    def place_of(self, row: int) -> str:
+        """Return where a row is in the user's file: the line of a bar in a CSV file, and else the row's position."""
+        if self.rowless_lines is None or self.kind != "bars":
+            return f"row {row}"
+        rows_before = self.rowless_lines - np.arange(1, len(self.rowless_lines) + 1)
+        return f"line {row + np.count_nonzero(rows_before < row)}"
+
+    def quoted_time(self, row: int) -> str:
+        """Return a row's time as the source has it, in quotes."""
+        return repr(" ".join(strings(cell)[0].as_py() or "" for cell in self._time_cells(row)))
+
+    def _time_cells(self, row: int) -> list[pa.ChunkedArray]:
+        """Return the cells with a row's time as the source has them, each as a column of one value."""
+        cells = self.time_cells
+        if cells is None:
+            return []
+        return list(cells.filter(pc.equal(cells[ROW], row)).drop_columns(ROW).slice(0, 1).columns)
+
+    def _value(self, name: str, at: int) -> str:
+        value = self.table[name][at].as_py()
+        return f"no {name}" if value is None and self.kind == "bars" else f"{name} {value!r}"
+
+    def _bar_name(self, at: int) -> str:
+        """Return the symbol and the date of the bar at a place of the table, and its place in the user's file."""
+        bar = self.table.slice(at, 1)
+        row = bar[ROW][0].as_py()
+        name = strings(bar[WRITTEN_SYMBOL if WRITTEN_SYMBOL in bar.column_names else "key"])[0].as_py()
+        name = str(name).removesuffix("@file")  # the venue of data that names none
+        if bar["occurred_at"][0].is_valid:
+            name = f"{name} on {_label(self._time_cells(row), bar['number'][0].as_py())}"
+        return f"{name}, {self.place_of(row)}" if self.settings.is_own_file else name
+
+
+def _label(cells: list[pa.ChunkedArray], opened_at: int) -> str:
+    """Return a bar's time as its source labels it. If the label is a number, return when the bar opened, in UTC."""
+    if cells and pa.types.is_temporal(cells[0].type):
+        return str(cells[0].cast(pa.string())[0])[: len("2024-01-31 09:30:00")].removesuffix(" 00:00:00")
+    if cells and is_text(cells[0].type) and not cells[0][0].as_py().replace(".", "", 1).isdigit():
+        return " ".join(strings(cell)[0].as_py() or "" for cell in cells)
+    return utc(opened_at).removesuffix("T00:00:00Z")
 
 
 def set_column(table: pa.Table, name: str, column: object) -> pa.Table:

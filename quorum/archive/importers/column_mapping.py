@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, affixed_prices, fields_among, plain
-from quorum.archive.importers.column_types import floats, mostly, strings, times
+from quorum.archive.importers.column_types import floats, has_dates, mostly, strings, times
 from quorum.archive.importers.dates import TIME_OF_DAY, as_iso
 from quorum.archive.importers.headerless import named_by_values, time_column
 from quorum.archive.importers.raw_tables import ROW
@@ -43,6 +43,12 @@ REQUIRED = {
 _STAND_INS = ("adjusted", "bid", "ask")
 _VOLUME_OF = re.compile("volume_(?!ma)")
 _OF_MARKETS = ("bars", "quotes", "trades", "funding", "actions")
+_VALUE_NAMES = {
+    name
+    for kind in _OF_MARKETS
+    for field in (*OHLC, "adjusted_close", "volume", "price", "size", "bid", "ask")
+    for name in SYNONYMS[kind].get(field, ())
+}
 MANY_COLUMNS = 50
 _LEVELS = (
     "bid_px_{0:02} ask_px_{0:02} bid_sz_{0:02} ask_sz_{0:02}",
@@ -63,6 +69,7 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
     for field, name in mapping.items():
         if name not in table.column_names:
             raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
+    table = _with_dates_renamed(table, mapping)
     is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
     guessed = named_by_values(table) if is_unnamed else {}
     told = {field: name for field, name in guessed.items() if name not in mapping.values()} | mapping
@@ -105,6 +112,14 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
         suffix = pc.replace_substring_regex(series, r"^\s*(?:EQ|B[EZ]|S[MT])\s*$|^\s*", "")
         picked["symbol"] = pc.utf8_rtrim(pc.binary_join_element_wise(strings(picked["symbol"]), suffix, "-"), "-")
     return picked
+
+
+def _with_dates_renamed(table: pa.Table, mapping: dict[str, str]) -> pa.Table:
+    """Rename the columns of dates that are called like a price or a size. In yfinance's files, `Price` heads them."""
+    for name in table.column_names:
+        if plain(name) in _VALUE_NAMES and name not in mapping.values() and has_dates(table[name]):
+            table = table.rename_columns({name: f"dates under {name}"})
+    return table
 
 
 def _snapshot_flags(table: pa.Table, named: dict[str, str], batch: Batch) -> Picked:

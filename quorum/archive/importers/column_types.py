@@ -103,6 +103,13 @@ def mostly(column: pa.ChunkedArray, pattern: str) -> bool:
     return 2 * sum(map(bool, map(search, values))) > len(values)
 
 
+def has_dates(column: pa.ChunkedArray) -> bool:
+    """Return whether a column holds dates or times in a form that no number has."""
+    if is_text(column.type):
+        return mostly(column, r"^\d{1,4}([-/.])(\d\d?|[A-Za-z]{3})\1\d\d")
+    return bool(pa.types.is_timestamp(column.type) or pa.types.is_date(column.type))
+
+
 def sample(column: pa.ChunkedArray) -> list[str]:
     """Return the first and the last values of a column as text, without nulls."""
     known = pc.drop_null(column) if column.null_count else column

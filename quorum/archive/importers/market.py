@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.bar_prices import bar_prices
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import WRITTEN_SYMBOL, Batch
 from quorum.archive.importers.clues import of_rows
 from quorum.archive.importers.column_mapping import CLOCK, LEVEL, Picked
 from quorum.archive.importers.column_names import OHLC
@@ -56,6 +56,8 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
         columns |= bar_times(picked, written, batch, subject)
         columns |= bar_prices(columns, picked, batch)
         _judge_adjustment(columns, batch, is_pair=is_pair, is_own="close" in picked)
+        if "symbol" in picked:
+            columns[WRITTEN_SYMBOL] = picked["symbol"]
     else:
         columns |= event_times(picked, batch, subject)
     if "depth" in picked:
@@ -111,7 +113,8 @@ def _with_prices(picked: Picked, batch: Batch) -> Picked:
     )
     if not 0 < (pc.sum(blank).as_py() or 0) < len(blank):
         return picked
-    batch.report.drop(BLANK, pc.sum(blank).as_py(), f"row {picked[ROW].filter(blank)[0]}")
+    first = picked[ROW].filter(blank)[0].as_py()
+    batch.report.drop(BLANK, pc.sum(blank).as_py(), f"{batch.place_of(first)}: {batch.quoted_time(first)}")
     return {name: column.filter(pc.invert(blank)) for name, column in picked.items()}
 
 

@@ -47,6 +47,7 @@ Progress = Callable[[int], None]
 """Called with the number of bytes read since the last call."""
 SAMPLE_BYTES, SAMPLE_LINES = 1 << 16, 30
 _BLOCK_BYTES = 1 << 22
+_ROWLESS = b"lines without a row"
 _PACKED: dict[bytes, Callable[[io.BytesIO], Any]] = {
     b"\x1f\x8b": gzip.open,
     b"BZh": bz2.open,
@@ -261,7 +262,23 @@ def _csv(data: bytes, report: Report) -> pa.Table:
     _report_skipped(skipped, table, report)
     count = table.num_rows + len(skipped)
     places = np.delete(np.arange(1, count + 1), np.array([row.number - 1 for row in skipped], np.int64))
-    return table.append_column(ROW, pa.array(places))
+    table = table.append_column(ROW, pa.array(places))
+    return table.replace_schema_metadata({_ROWLESS: _rowless_lines(data, offset).tobytes()})
+
+
+def _rowless_lines(data: bytes, offset: int) -> np.ndarray:
+    """Return the numbers of the lines that are no rows: those of the header, which ends at `offset`, and empty ones."""
+    header = len(data[:offset].splitlines())
+    has_empty_lines = any(pair in data for pair in (b"\n\n", b"\n\r", b"\r\r"))
+    lines_ = data.splitlines() if has_empty_lines else [b""] * header
+    return np.array([n for n, line in enumerate(lines_, 1) if n <= header or not line], np.int64)
+
+
+def rowless_lines(table: pa.Table, report: Report) -> np.ndarray | None:
+    """Return the numbers of the lines that are no rows, if `read_table` has read this table from a CSV file."""
+    if not report.format.startswith("CSV"):
+        return None
+    return np.frombuffer((table.schema.metadata or {}).get(_ROWLESS, b""), np.int64)
 
 
 def _report_skipped(skipped: list[pa_csv.InvalidRow], table: pa.Table, report: Report) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal
 
 import msgspec
@@ -16,6 +17,9 @@ SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)
 BLANK = "prices are blank, as when nobody traded"
 PLACEHOLDER = "the row has only placeholders, such as null"
 NO_TEXT = "the row has no text"
+WIDENED = "the open or close lies outside low to high, so the range was widened to include it"
+NAMED_BARS = 5
+"""Number of bars that a finding names."""
 Adjustment = Literal["", "raw", "unadjusted", "adjusted"]
 Unmodeled = Literal[
     "dividends",
@@ -34,11 +38,12 @@ Unmodeled = Literal[
 """
 
 
-class Dropped(msgspec.Struct):
-    """Rows dropped for one reason."""
+class Finding(msgspec.Struct):
+    """Rows that were dropped or repaired for one reason."""
 
     rows: int
     example: str
+    """The first of them, or the first few bars."""
 
 
 class Gaps(msgspec.Struct, frozen=True):
@@ -92,7 +97,9 @@ class Report(msgspec.Struct, kw_only=True):
     """If known: `raw` bars are as traded, `unadjusted` list their dividends, `adjusted` include them."""
     actions: dict[str, int] = {}
     """Numbers of corporate actions, by kind."""
-    dropped: dict[str, Dropped] = {}
+    dropped: dict[str, Finding] = {}
+    widened: Finding | None = None
+    """Bars that were kept with a wider range."""
     out_of_order: int = 0
     """Number of rows that followed a later one of the same key. They have been sorted."""
     gaps: Gaps | None = None
@@ -115,10 +122,10 @@ class Report(msgspec.Struct, kw_only=True):
         """Return an empty report for another part of the same file, such as a member of a zip, named `source`."""
         return Report(source=source, path=self.path, source_sha256=self.source_sha256, kind=self.kind)
 
-    def drop(self, reason: str, rows: int, example: str) -> None:
-        """Count dropped rows. The first example of each reason is kept, truncated and made printable."""
+    def drop(self, reason: str, rows: int, *examples: str) -> None:
+        """Count dropped rows. The first examples of each reason are kept, truncated and made printable."""
         if rows:
-            known = self.dropped.setdefault(reason, Dropped(0, printable(example)))
+            known = self.dropped.setdefault(reason, Finding(0, "; ".join(map(printable, examples))))
             known.rows += rows
 
     @property
@@ -127,10 +134,22 @@ class Report(msgspec.Struct, kw_only=True):
         return sum(each.rows for each in self.dropped.values())
 
     @property
-    def losses(self) -> dict[str, Dropped]:
+    def losses(self) -> dict[str, Finding]:
         """Dropped rows by reason, except those that tell nothing: duplicates, blanks and withdrawn trades."""
         return {
             reason: each
             for reason, each in self.dropped.items()
             if reason not in (DUPLICATE, MINOR, BLANK, NO_TEXT, PLACEHOLDER, SUSPICIOUS)
         }
+
+
+def findings_in_words(kind: str, dropped: Mapping[str, Finding], widened: Finding | None) -> list[str]:
+    """Return a sentence for each reason why rows of a kind were dropped, and one about bars with a wider range."""
+
+    def sentence(finding: Finding, fate: str, reason: str) -> str:
+        noun = "bar" if kind == "bars" else "row"
+        subject = f"1 {noun} was" if finding.rows == 1 else f"{finding.rows:,} {noun}s were"
+        return f"{subject} {fate}: {reason} ({finding.example})"
+
+    sentences = [sentence(finding, "dropped", reason) for reason, finding in dropped.items()]
+    return [*sentences, sentence(widened, "repaired", WIDENED)] if widened else sentences

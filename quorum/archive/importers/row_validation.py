@@ -8,9 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.column_checks import CHECKS, Mask, bad_depth, faults
+from quorum.archive.column_checks import CHECKS, OUTSIDE_RANGE, Mask, bad_depth, faults
+from quorum.archive.importers.bar_ranges import widen_ranges
 from quorum.archive.importers.batch import Batch, set_column
-from quorum.archive.importers.column_types import strings
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import CONFLICT, DUPLICATE, MINOR
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
@@ -29,7 +29,8 @@ def examine(batch: Batch) -> pa.Table:
     """Return the valid rows in the archive's order, and complete the report.
 
     Dropped and counted: rows with missing or impossible values, exact duplicates, and all but one of different
-    rows with the same id. Sorted and counted: rows out of order. Kept and counted: gaps and outliers.
+    rows with the same id. Sorted and counted: rows out of order. Kept and counted: gaps, outliers, and bars
+    whose range had to be widened.
     """
     names = SCHEMAS[batch.kind].names
     _keep_requested_time(batch)
@@ -44,6 +45,8 @@ def examine(batch: Batch) -> pa.Table:
     if not batch.numbered:
         _number(batch)
     batch.drop(_faults(batch))
+    if batch.kind == "bars":
+        widen_ranges(batch)
     _drop_duplicates(batch)
     batch.report.rows_kept = batch.table.num_rows
     if batch.table.num_rows:
@@ -71,13 +74,9 @@ def _drop_undated(batch: Batch) -> None:
     if not (occurred.null_count or observed.null_count):
         return
     is_undated = pc.or_(occurred.is_null(), observed.is_null())
-    rows = batch.table[ROW].filter(is_undated)
-    example = f"row {rows[0]}"
-    if (cells := batch.time_cells) is not None:
-        own = cells.filter(pc.equal(cells[ROW], rows[0])).drop_columns(ROW)
-        written = " ".join(strings(column)[0].as_py() or "" for column in own.columns)
-        example += f": {written!r}"
-    batch.report.drop("the time is missing or cannot be read", len(rows), example)
+    places = np.flatnonzero(is_undated.to_numpy())
+    examples = batch.examples(places, lambda at: batch.quoted_time(batch.table[ROW][at].as_py()))
+    batch.report.drop("the time is missing or cannot be read", len(places), *examples)
     batch.table = batch.table.filter(pc.invert(is_undated))
 
 
@@ -110,7 +109,8 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
     columns = {name: batch.table[name].to_numpy() for name in {check.field for check in CHECKS[batch.kind]}}
     signed = kept_below_zero(batch)
     for check, broken in faults(batch.kind, columns, lambda: signed):
-        yield check.field, check.reason, broken
+        if check.reason != OUTSIDE_RANGE:  # see `widen_ranges`
+            yield check.field, check.reason, broken
     if DEPTH.name in batch.table.column_names:
         yield DEPTH.name, BAD_DEPTH, bad_depth(batch.table)
 
@@ -136,11 +136,19 @@ def _drop_duplicates(batch: Batch) -> None:
         kept = by_volume[np.unique(codes[by_volume], return_index=True)[1]]
     repeats = np.flatnonzero(kept[groups] != np.arange(table.num_rows))
     one, other = table.take(repeats), table.take(kept[groups[repeats]])
+
+    def describe(at: int) -> str:
+        staying = kept[groups[at]]
+        place = batch.place_of(table[ROW][staying].as_py())
+        if batch.kind != "bars":
+            name = f"number {ids[at]}" if is_market else ids[at].as_py()
+            return f"{name}; {place} is kept"
+        twin = place if batch.settings.is_own_file else f"the one with close {table['close'][staying]}"
+        return f"close {table['close'][at]}; {twin} is kept"
+
     for reason, mask in _kinds_of_repeats(batch.kind, one, other).items():
-        for at in np.flatnonzero(mask)[:1]:
-            id_ = ids[repeats[at]].as_py()
-            name = f"the bar of {utc(id_)}" if batch.kind == "bars" else f"number {id_}" if is_market else id_
-            batch.report.drop(reason, int(mask.sum()), f"row {one[ROW][at]}: {name}; row {other[ROW][at]} is kept")
+        if mask.any():
+            batch.report.drop(reason, int(mask.sum()), *batch.examples(repeats[mask], describe))
     batch.table = table.take(np.sort(kept))
 
 

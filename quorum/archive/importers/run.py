@@ -29,6 +29,7 @@ from quorum.archive.importers.raw_tables import (
     Progress,
     members,
     read_table,
+    rowless_lines,
     without_placeholders,
 )
 from quorum.archive.importers.report import Report
@@ -212,6 +213,7 @@ def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Bat
         yield from read_binance(data, batch.settings, batch.report)
         return
     table, report = read_table(data, path, batch.report, batch.settings.encoding), batch.report
+    batch.rowless_lines = rowless_lines(table, report)
     table = without_placeholders(table, report)
     if not table.num_rows and not report.dropped:
         return

@@ -78,6 +78,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     keep_suspicious: bool = False
     max_lost_pct: float = 1.0
     """Largest share of a source's rows that may be lost; see `Report.losses`."""
+    is_own_file: bool = True
+    """Whether the user has the rows in a file, so that a message may name a row's place in it."""
     start_ns: int | None = None
     """Import only rows observed at or after this time."""
     end_ns: int | None = None

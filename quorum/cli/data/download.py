@@ -245,6 +245,7 @@ async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> 
 
 
 def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
+    from quorum.archive.importers.report import WIDENED
     from quorum.connectors.external_data import utc
     from quorum.connectors.store.ranges import merged
 
@@ -259,5 +260,7 @@ def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tup
         yield "not compared", f"the stored bars may have other prices, units or hours ({outcome.why_not_compared})"
     for reason, dropped in outcome.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
+    if outcome.widened:
+        yield "repaired", f"{outcome.widened.rows:,}: {WIDENED} ({outcome.widened.example})"
     if outcome.gaps:
         yield "gaps", describe_gaps(outcome.gaps)

@@ -210,6 +210,7 @@ def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
 
 def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
     """Import the files, and print each report as it is ready."""
+    from quorum.archive.importers.report import findings_in_words
     from quorum.archive.importers.run import import_files
 
     reports: list[Report] = []
@@ -219,7 +220,7 @@ def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_
             if as_json:
                 say(msgspec.json.encode(report).decode())
             elif len(files) > MAX_TABLES or not report.rows_read:
-                say(_line(report))
+                say(_line(report), *(f"  {x}" for x in findings_in_words(report.kind, report.losses, report.widened)))
             else:
                 print_table((), _rows(report), f"{report.source}: {report.kind}")
                 say(_fate(report, into, dry=dry))
@@ -362,6 +363,8 @@ def _fate(report: Report, into: Path, *, dry: bool) -> str:
 
 
 def _rows(report: Report) -> Iterator[tuple[str, str]]:
+    from quorum.archive.importers.report import WIDENED
+
     yield "recognized", _recognized(report)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     copies = f", {report.copies:,} added for further symbols" if report.copies else ""
@@ -371,6 +374,8 @@ def _rows(report: Report) -> Iterator[tuple[str, str]]:
     )
     for reason, dropped in report.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
+    if report.widened:
+        yield "repaired", f"{report.widened.rows:,}: {WIDENED} ({report.widened.example})"
     yield "span", f"{report.first} to {report.last}"
     if report.actions:
         yield "actions", ", ".join(f"{kind} {count:,}" for kind, count in report.actions.items())

@@ -23,6 +23,7 @@ from quorum.agents.common.frame import Frame
 from quorum.archive.importers.column_mapping import CLOCK
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files, read_batches
 from quorum.archive.importers.settings import Settings
 from quorum.archive.instruments import catalog
@@ -79,7 +80,7 @@ class ImportedBars:
 
     Attributes:
         labels: The time of each row of the table.
-        caveats: A sentence for each kind of row that was dropped, and one if the labels can be read in two ways.
+        caveats: A sentence for each kind of row that was dropped or repaired, and one if the labels are ambiguous.
     """
 
     def __init__(self, table: pa.Table, instrument: str) -> None:
@@ -88,7 +89,9 @@ class ImportedBars:
         zoned = [x.with_type(pa.timestamp(x.type.unit, "UTC")) if x.name in naive else x for x in table.schema]
         sundays = [x.name for x in zoned if pa.types.is_timestamp(x.type) and _are_sundays(Labels.of(table[x.name]))]
         schema = pa.schema(x.with_type(pa.date32()) if x.name in sundays else x for x in zoned)
-        settings = Settings(kind="bars", instrument=instrument, time_is="close" if sundays else "auto")
+        settings = Settings(
+            kind="bars", instrument=instrument, time_is="close" if sundays else "auto", is_own_file=False
+        )
         with new_archive() as root:
             path = root.with_name("bars.arrow")
             feather.write_feather(table.cast(schema), path, compression="uncompressed")
@@ -98,12 +101,15 @@ class ImportedBars:
                 problem = (
                     str(error)
                     .replace(str(path), "bars")
+                    .replace(path.name, "bars")
+                    .replace("correct the file or the options", "correct or remove those rows")
                     .replace("name it with --map ts=COLUMN", "give it an index of times")
                 )
+                problem = re.sub(r", or accept the loss with --max-lost-pct \d+", "", problem)
                 raise ArchiveError(
                     re.sub(r"name [\w ]+ --map (\w+)=COLUMN", r"call one column `\1`", problem)
                 ) from None
-            self.caveats = [f"{x.rows:,} bars were dropped: {why} ({x.example})" for why, x in report.losses.items()]
+            self.caveats = findings_in_words("bars", report.losses, report.widened)
             if not report.rows_kept:
                 raise ArchiveError("; ".join(["bars has no valid row", *self.caveats]))
             _join_files(root / "bars")

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 from quorum.agents.common.frame import Ints
 from quorum.archive.column_checks import Mask
 from quorum.archive.importers.column_names import KNOWN, SYNONYMS, fields_among, plain
-from quorum.archive.importers.column_types import ZONED, is_text, mostly, times
+from quorum.archive.importers.column_types import ZONED, has_dates, is_text, mostly, times
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
 
@@ -85,7 +85,11 @@ def _of_pandas(frame: Any) -> pa.Table:
         column = pa.array(level.end_time.normalize() if is_period else level)
         if level.name is not None or not pa.types.is_integer(column.type):
             is_time = pa.types.is_temporal(column.type) or frame.index.nlevels == 1
-            if (name := str(level.name or ("date" if is_time else "symbol"))) not in names:
+            name = str(level.name or ("date" if is_time else "symbol"))
+            is_taken = name in names and not has_dates(pa.chunked_array([columns[names.index(name)]]))
+            if (is_taken or plain(name) in SYNONYMS["bars"]["symbol"]) and has_dates(pa.chunked_array([column])):
+                name = "date"  # `read_csv` names the index after a row of the header, such as yfinance's `Ticker`
+            if name not in names:
                 names, columns = [name, *names], [column, *columns]
     return pa.table(columns, names)
 
@@ -114,6 +118,8 @@ def fields_of(table: pa.Table) -> dict[str, str]:
     if symbols := [texts[name] for name in SYNONYMS["bars"]["symbol"] if name in texts]:
         found["symbol"] = symbols[0]
     dated = [x.name for x in table.schema if pa.types.is_temporal(x.type) and x.name != found.get("observed_at")]
+    if not dated and "ts" not in found:
+        dated = [name for name in texts.values() if name not in found.values() and has_dates(table[name])]
     return found | {"ts": dated[0]} if dated and found.get("ts") not in dated else found
 
 

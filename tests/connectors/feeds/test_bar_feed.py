@@ -81,6 +81,33 @@ def test_a_candle_that_never_comes_is_reported_once() -> None:
     assert run.delays[2] < 60  # the bar after the gap may still open a position
 
 
+class SettlingVenue(FaultyVenue):
+    """Its second candle closes above its high."""
+
+    def _candle(self, opened: int, step: int, at: int) -> list[float]:
+        candle = super()._candle(opened, step, at)
+        candle[4] += 500 * (opened == 60)
+        return candle
+
+
+def test_a_close_outside_its_range_is_published_and_reported() -> None:
+    run = SettlingVenue().run(190, transport="rest")
+    assert run.bars == [*final(0, 60), (120, price(119) + 500), *final(180)]
+    (alert,) = (each for each in run.alerts if each.key == "A")
+    assert "A: the bar of 2024-01-01T00:01:00Z" in alert.text
+
+
+def test_a_download_keeps_and_names_a_close_outside_its_range(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = SettlingVenue(time=VirtualTime(610))
+    request = request_for("binance", "bars", (START_S + 60) * 1000, (START_S + 301) * 1000)
+    monkeypatch.setattr("time.time_ns", venue.time.now)
+    monkeypatch.setattr(Venue, "first_candle", lambda *_: asyncio.sleep(0))
+    outcome = asyncio.run(backfill(Venue(venue, "A"), FolderStore(tmp_path), request))
+    assert outcome.widened
+    assert not outcome.dropped
+    assert outcome.widened.example.startswith(f"{request.instrument} on 2024-01-01T00:01:00Z: close ")
+
+
 def test_a_joined_bar_waits_for_its_last_part() -> None:
     venue = FaultyVenue(omits=lambda opened, at: opened == 120 and at < 200)
     assert venue.run(230, interval="3m").bars == final(0, 180)

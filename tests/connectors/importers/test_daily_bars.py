@@ -32,7 +32,7 @@ def test_the_repeated_bar_with_most_volume_stays(
 ) -> None:
     lines = [*LINES[:place], f"{DAYS[3]},11,11,11,11,{volume}", *LINES[place:]][::step]
     report = report_of(tmp_path, lines, lost=lost)
-    assert f"row {lines.index(LINES[3]) + 1} is kept" in report.dropped[reason].example
+    assert f"line {lines.index(LINES[3]) + 2} is kept" in report.dropped[reason].example
     assert [row["volume"] for row in rows(tmp_path / "archive", "bars")] == [5000] * 40
 
 

@@ -48,5 +48,5 @@ def test_a_header_that_does_not_fit_is_named(tmp_path: Path, header: str) -> Non
 
 @pytest.mark.parametrize("cell", ["soon", "2024-13-45", ""])
 def test_an_unreadable_time_is_quoted(tmp_path: Path, cell: str) -> None:
-    with pytest.raises(ArchiveError, match=rf"the time is missing or cannot be read \(row 6: '{cell}'\)"):
+    with pytest.raises(ArchiveError, match=rf"the time is missing or cannot be read \(ACME, line 7: '{cell}'\)"):
         imported(text_file(tmp_path / "ACME.csv", f"{HEADER}{PRICES}{cell},10,12,9,11,500\n"), Settings())

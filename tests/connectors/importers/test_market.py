@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import msgspec
@@ -9,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.connectors.external_data import utc
 from quorum.schemas.checks import check
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import BarClosed
@@ -25,8 +27,8 @@ HEADER = "ts,open,high,low,close,volume\n"
         ("10,12,0,11,5", "low is not a price between 1e-18 and 1e12"),
         ("10,12,-9,11,5", "low is not a price between 1e-18 and 1e12"),
         ("10,9,12,11,5", "high is below low"),
-        ("13,12,9,11,5", "open lies outside low to high"),
-        ("10,12,9,8,5", "close lies outside low to high"),
+        ("130,12,9,11,5", "the open or close lies impossibly far outside low to high"),
+        ("10,12,9,0.8,5", "the open or close lies impossibly far outside low to high"),
         ("10,12,9,11,-2", "volume is not a size between 0 and 1e18"),
         ("10,12,9,,5", "close is missing or cannot be read"),
         ("10,12,9,up,5", "close is missing or cannot be read"),
@@ -38,8 +40,32 @@ def test_an_invalid_bar_is_dropped_and_reported_with_its_reason(tmp_path: Path, 
     )
     (report,) = imported(path, BARS)
     assert list(report.dropped) == [reason]
-    assert report.dropped[reason].example.startswith("row 3: ")
+    assert report.dropped[reason].example.startswith(f"{BARS.instrument} on {utc(START + 2 * MINUTE)}, line 4: ")
     assert len(rows(tmp_path / "archive", "bars")) == report.rows_kept == 3
+
+
+def test_a_settlement_outside_the_range_is_kept_and_named_by_its_line(tmp_path: Path) -> None:
+    lines = ["date,symbol,open,high,low,close", "2024-03-04,CL,10,12,9,11", "", "2024-03-05,CL,10,12,9,15"]
+    (report,) = imported(text_file(tmp_path / "b.csv", "\n".join([*lines, "2024-03-06,CL,7,12,9,11\n"])), BARS)
+    assert [(bar["high"], bar["low"]) for bar in rows(tmp_path / "archive", "bars")] == [(12, 9), (15, 9), (12, 7)]
+    assert report.widened
+    assert re.findall(r"CL on ([\d-]+), line (\d)", report.widened.example) == [
+        ("2024-03-05", "4"),
+        ("2024-03-06", "5"),
+    ]
+
+
+def test_a_thin_market_may_settle_outside_every_range(tmp_path: Path) -> None:
+    lines = "".join(f"{START_S + 60 * n},10,10,10,{9.5 + n % 2},1\n" for n in range(40))
+    (report,) = imported(text_file(tmp_path / "b.csv", HEADER + lines), BARS)
+    assert report.widened
+    assert report.rows_kept == report.widened.rows == 40
+
+
+def test_dates_under_the_name_of_a_price_are_the_time(tmp_path: Path) -> None:
+    lines = "".join(f"2024-03-0{day},{10 + day}\n" for day in (4, 5, 6))
+    imported(text_file(tmp_path / "b.csv", f"Close,Price\n{lines}"), BARS)
+    assert [bar["close"] for bar in rows(tmp_path / "archive", "bars")] == [14, 15, 16]
 
 
 def test_unordered_rows_duplicates_and_gaps_are_counted(tmp_path: Path) -> None:

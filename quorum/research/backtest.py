@@ -203,15 +203,16 @@ def sweep(
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
     outcomes, verdict = run_sweep(data, path, settings, sources, folder, workers, build_alternative)
-    folder = newest_study(folder)
+    written = newest_study(folder)
     if len(outcomes) < len(settings):
-        raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {folder / TABLE}")
+        raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {written / TABLE}")
+    moved = [] if written == folder else [f"This sweep is in {written}; the more complete one is still in {folder}."]
     if out is None and callable(rule):
-        folder = _renamed(folder, f"{built.name}-sweep", (folder / TABLE).read_bytes(), STUDY_FILES["sweep"])
-    swept = Sweep(folder, outcomes, verdict)
+        written = _renamed(written, f"{built.name}-sweep", (written / TABLE).read_bytes(), STUDY_FILES["sweep"])
+    swept = Sweep(written, outcomes, verdict)
     if caveats is not None:
         swept.caveats = by_importance(*map(caveat_for_frames, (*caveats, *swept.caveats)))
-    _warn(swept.caveats)
+    _warn((*moved, *swept.caveats))
     return swept
 
 

@@ -233,8 +233,9 @@ def test_a_sweep_with_failures_keeps_the_complete_one(divisors: list[int]) -> No
     Path("r.py").write_text("from quorum import rule\n@rule\ndef wanted(bar, last, divisor=10): return 1 / divisor")
     quorum.sweep(BOOK, {"strategy.with.divisor": [5, 20]}, rule="r.py", workers=1, out="swept", **SHORT)
     finished = Path("swept/sweep.csv").read_bytes()
-    failed = quorum.sweep(BOOK, {"strategy.with.divisor": divisors}, rule="r.py", workers=1, out="swept", **SHORT)
-    assert failed.folder == Path("swept/partial")
+    with pytest.warns(quorum.CaveatWarning, match="is in swept/partial"):
+        failed = quorum.sweep(BOOK, {"strategy.with.divisor": divisors}, rule="r.py", workers=1, out="swept", **SHORT)
+    assert failed.folder.samefile("swept/partial")
     assert Path("swept/sweep.csv").read_bytes() == finished
 
 

@@ -68,5 +68,5 @@ def _of_mixed_up_columns(bars: pa.Table, is_above: Mask, is_below: Mask) -> Mask
     """Return a mask of the bars of instruments whose prices mostly lie on one side of their ranges."""
     places = bars["key"].combine_chunks().dictionary_encode().indices.to_numpy()
     excess = np.abs(np.bincount(places, is_above) - np.bincount(places, is_below))
-    is_mixed_up: Mask = (excess > MIXED_UP_SHARE * np.bincount(places)) & (excess >= MIXED_UP_BARS)
-    return is_mixed_up[places]
+    is_mixed_up = (excess > MIXED_UP_SHARE * np.bincount(places)) & (excess >= MIXED_UP_BARS)
+    return np.asarray(is_mixed_up[places], np.bool_)

@@ -180,7 +180,7 @@ def is_right(name: str) -> bool:
         print(f"{name:10} NOT RUN: {error}")
         return False
     cash = summary["start_equity"]
-    ours = summary["end_equity"]
+    ours = float(summary["end_equity"])
     bars = series.bars()
     right, lowest = plain_loop(bars, cash, lot * series.multiplier), min(bar.close for bar in bars)
     off_pct, lots_pct = (ours / right - 1) * 100, (right / plain_loop(bars, cash, 1e-9) - 1) * 100

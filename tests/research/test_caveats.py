@@ -17,7 +17,7 @@ from tests.cli.commands import quorum
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
-DAYS = np.busday_offset("2024-04-01", np.arange(70))
+DAYS = np.busday_offset("2024-04-01", np.arange(70), "forward")
 LOSS_THEN_OPEN = [1, 1, 0, 0, 1, 1, 1, 1, 1, 1]
 
 

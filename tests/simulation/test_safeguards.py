@@ -36,8 +36,8 @@ BUGS = {
     "a stop widens unasked": Bug("risk.reviews.allows_wider_stop", lambda *_: True, "exits", "ladders"),
     "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolios", 3),
     "a reset wakes nothing": Bug("desk.Desk.touch_all", lambda _: None, "stuck", seed=21),
-    "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers"),
-    "only closes explain a fill": Bug("breakers.faults._fits_recent_prices", lambda *_: False, "false alarm"),
+    "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers", 2),
+    "only closes explain a fill": Bug("breakers.faults._fits_recent_prices", lambda *_: False, "false alarm", seed=43),
     "a timer never ends": Bug("desk.Desk.ring_timers", lambda _: None, "raised"),
 }
 

@@ -241,8 +241,8 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
     if watch.lacked_cash:
         yield (
             f"Purchases that left their position over {1 - CUT_BELOW:.0%} smaller than wanted, for lack of cash:"
-            f" {watch.lacked_cash:,}{_first(*watch.first['lacked_cash'])}. A book borrows only if its signals or weights"
-            " add up to more than 1."
+            f" {watch.lacked_cash:,}{_first(*watch.first['lacked_cash'])}. A book borrows only if its signals or"
+            " weights add up to more than 1."
         )
     if watch.missed:
         yield (

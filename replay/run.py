@@ -176,8 +176,9 @@ class Run:
             log_sha256 = log.close()
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
         if past:
-            facts["warm_up"] = msgspec.to_builtins(past.used(is_enough=engine.warmed))
-        facts |= {} if settings.frame_caveats is None else {"frame_caveats": settings.frame_caveats}
+            facts["warm_up"] = past.used(is_enough=engine.warmed)
+        if settings.frame_caveats is not None:
+            facts["frame_caveats"] = settings.frame_caveats
         facts["timing"] = timing(engine.seq, time.perf_counter() - began)
         if isinstance(log, NoLog):
             if log.started_at is None:
@@ -224,7 +225,7 @@ def run_facts(
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "duplicates_dropped": source.dropped,
-        **({"refused": dict(sorted(refused.items()))} if refused else {}),
+        **({"refused": dict(refused)} if refused else {}),
         **({"has_session": True} if source.has_session else {}),
         **({"unmodeled": source.unmodeled} if source.unmodeled else {}),
         **({"unused": unused} if (unused := source.unused()) else {}),

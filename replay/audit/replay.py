@@ -53,7 +53,7 @@ MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
 IF_ANY = ("refused", "has_session", "unmodeled", "unused")
-"""Facts that a summary leaves out if they are empty, in its order."""
+"""Facts that a summary leaves out if they are empty."""
 OF_ARCHIVE = ("archive", "duplicates_dropped", *IF_ANY)
 """Facts that follow from the archive and not from the log."""
 
@@ -297,7 +297,7 @@ class Repeated:
         facts = self._with_archive(facts, stated.run, has_changed=archive_changed)
         if warm_up := stated.run.warm_up:
             is_enough = self._engine.warmed if self._runs_code else warm_up.is_enough
-            facts["warm_up"] = msgspec.to_builtins(replace(warm_up, is_enough=is_enough))
+            facts["warm_up"] = replace(warm_up, is_enough=is_enough)
         if not self._runs_code and (warm_up or ended or missed):
             self._trusted.append(
                 "whether the strategy had enough earlier data, and which of its series ended early or came late"

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -66,9 +67,7 @@ def spent(cassette: Path) -> Decimal:
 
 
 def coverage(summary: Summary) -> dict[str, Coverage]:
-    held = summary.run["coverage"]
-    assert isinstance(held, dict)
-    return held
+    return msgspec.convert(summary.run["coverage"], dict[str, Coverage])
 
 
 @pytest.fixture

@@ -156,7 +156,7 @@ def read_results(
 
     For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
     """
-    tally, prices, facts = tally or Tally.read(run), prices or run.prices(), dict(facts)
+    tally, prices, facts = tally or Tally.read(run), prices or run.prices(), _as_stored(facts)
     book, watch, trading, priced = tally.book, tally.watch, tally.trading, priced_of(prices)
     first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
     if not isinstance(first, int):
@@ -200,9 +200,18 @@ def unlogged(
     book: Book, log: NoLog, watch: TradingWatch, prices: Prices, end: int, equity: float, facts: dict[str, object]
 ) -> Unlogged:
     """Return the summary of a run without a log, which ended at `end` with this equity."""
+    facts = _as_stored(facts)
     orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
     fields = _ended(book, watch, prices, span, equity, orders, None, facts, caveats.final_debt(equity, book.currency))
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
+
+
+def _as_stored(facts: dict[str, object]) -> dict[str, object]:
+    """Return facts as `summary.json` stores them: as plain JSON values, with every map sorted by key.
+
+    An audit reads some facts back from that file, so no output may depend on their order or types in memory.
+    """
+    return msgspec.json.decode(msgspec.json.encode(facts, order="sorted"), type=dict[str, object])
 
 
 def _ended(
@@ -266,7 +275,7 @@ def _ended(
         "corporate_actions": watch.corporate_actions(),
         "derivatives": watch.derivatives(book),
         "run": {name: fact for name, fact in facts.items() if name not in ("interrupted", "log_sha256", "timing")},
-        "timing": dict(sorted(facts.get("timing", {}).items())),
+        "timing": facts.get("timing", {}),
     }
 
 

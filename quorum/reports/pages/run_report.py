@@ -231,7 +231,7 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
     )
     return {
         "s": summary,
-        "facts": _without_folders(msgspec.to_builtins(summary.run)),
+        "facts": _without_folders(summary.run),
         "book": results.book,
         "start_ns": int(results.marks.times[0]),
         "end_ns": int(results.marks.times[-1]),

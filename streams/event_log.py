@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from quorum.streams.ops.command_outcome import Outcome
     from quorum.streams.ops.live_timelines import Follower
     from quorum.streams.ops.overview import Watcher
+    from quorum.streams.raw_records import Record
 
 E = TypeVar("E", bound=Event)
 
@@ -71,6 +72,17 @@ class BookLog(ABC):
     @abstractmethod
     def journal(self, book: str) -> Iterator[list[Event]]:
         """Yield a book's journal in batches."""
+
+    @abstractmethod
+    def inputs(self) -> Iterator[Record]:
+        """Yield the records of the topics of fills, commands, verdicts and targets, each partition in order.
+
+        Records that came with a book from another log are history, and are left out.
+        """
+
+    def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
+        """Return the next offset that a book's sequencer reads, by topic and partition, as far as the log tells."""
+        return {}
 
 
 class EventLog(BookLog):

@@ -6,6 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import merge
+from itertools import filterfalse
 from operator import attrgetter
 from typing import TYPE_CHECKING
 from zlib import crc32
@@ -19,6 +20,7 @@ from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TARGET_TOPICS,
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.event_log import E, EventLog
 from quorum.streams.executor.topics import history
+from quorum.streams.journal.intake import ADDRESSED
 from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.blocked_partitions import why_commands_wait
 from quorum.streams.kafka.lag import bounds_of, current_places
@@ -33,12 +35,13 @@ from quorum.streams.kafka.reading import (
     read_back,
     read_journal,
 )
-from quorum.streams.kafka.records import events_of, heads_of, read_own
+from quorum.streams.kafka.records import events_of, heads_of, is_moved, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.topic_check import check_topics
 from quorum.streams.kafka.wire import BY_BOOK, Place
 from quorum.streams.ops.command_outcome import NOT_SENT, Outcome
 from quorum.streams.ops.topic_watcher import KafkaFollower, KafkaWatcher
+from quorum.streams.raw_records import Record
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
@@ -108,6 +111,14 @@ class KafkaLog(EventLog):
         for place in self._reachable(_places(self.kafka, topic, book)):
             for message in read_back(self.kafka, *place, 0):
                 yield from _events_in([message], topic, book)
+
+    def inputs(self) -> Iterator[Record]:
+        for (topic, n), (low, high) in bounds_of(self.kafka, current_places(self.kafka, ADDRESSED)).items():
+            for message in filterfalse(is_moved, read_back(self.kafka, topic, n, low, high, reached=high)):
+                yield Record(topic, n, message.offset() or 0, message.timestamp()[1], message.value())
+
+    def inputs_read(self, book: str) -> dict[Place, int]:
+        return newest_position(self.kafka, partition_of(book)).by_place()
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         for place in self._reachable(_places(self.kafka, topic, book)):

@@ -42,6 +42,8 @@ REPLAYED = "replay.json"
 """The inputs of the run; see `storage.replay_inputs`."""
 SOFTWARE = "software.json"
 """The code that made a backtest; see `replay.provenance`."""
+UNJOURNALED = "unjournaled.json"
+"""The inputs that the journal of an exported session lacks; see `storage.unjournaled`."""
 LOG = "log"
 SUMMARY = "summary.json"
 """Only written when a run completes."""
@@ -54,7 +56,7 @@ EARNINGS = "earnings.json"
 FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
 """Files that are computed from a completed run."""
 _LOG_FILES = (f"{LOG}/{SUMS}", *(f"{LOG}/{topic}.jsonl" for topic in sorted({*FileLog.topics, *DECISION_INPUTS})))
-RUN_FILES = with_subfolders((BOOK, REPLAYED, SOFTWARE, *_LOG_FILES, *FIGURES), FAILED, PARTIAL)
+RUN_FILES = with_subfolders((BOOK, REPLAYED, SOFTWARE, UNJOURNALED, *_LOG_FILES, *FIGURES), FAILED, PARTIAL)
 """Every file that a run may write into its folder."""
 
 _TYPE = b'{"type":"'

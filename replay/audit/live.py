@@ -36,6 +36,7 @@ from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from quorum.storage.rundir import SUMMARY, RunDir
+from quorum.storage.unjournaled import Unjournaled
 
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""
@@ -115,7 +116,8 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, 
     `code` decides whether the strategy is run again too. `opened` closes the files, and `on_entry` reports progress.
     Raises as `replay.audit.run.audit` does.
     """
-    audited, run = _audit_orders(run_dir, book, opened, on_entry), RunDir(run_dir)
+    audited = _with_inputs(_audit_orders(run_dir, book, opened, on_entry), Unjournaled.read(run_dir))
+    run = RunDir(run_dir)
     has_other_release = any(span.software not in (None, this_software()) for span in spans_of(run))
     try:
         _rerun(run, book, code)
@@ -126,6 +128,16 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, 
         return replace(audited, trusted=(*audited.trusted, doubt))
     proven, trusted = (*audited.proven, *code.proven()), (*audited.trusted, *code.trusted())
     return replace(audited, proven=proven, trusted=trusted, reran=bool(code.rerun))
+
+
+def _with_inputs(audited: Audited, unjournaled: Unjournaled) -> Audited:
+    """Add what the export has found on the input topics. Raises DivergedError if the journal lacks an input."""
+    if unjournaled.missing:
+        raise DivergedError(
+            f"the journal lacks inputs that were sent to the book and not refused: {unjournaled.missing}. The book has"
+            " decided without them; compare its positions and orders with the venue's"
+        )
+    return replace(audited, not_checked="; ".join(filter(None, (audited.not_checked, unjournaled.unchecked))))
 
 
 def _rerun(run: RunDir, book: Book, code: AllowedCode) -> None:

@@ -31,6 +31,7 @@ from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS,
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.embedded.inbox import Inbox
 from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.parts import record_of
 from quorum.streams.embedded.store import INPUTS, PAGE, POLL_S, Cursor, Row
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import TICK_NS, Entries
@@ -245,7 +246,7 @@ class Host(Part):
         """
         may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
         stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)
-        records, now = [*queued, *map(_record_of, stored)], self._clock()
+        records, now = [*queued, *map(record_of, stored)], self._clock()
         entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
         if max(len(stored), len(queued)) == PAGE:
             self.inbox.wake.set()  # clock entries wait until no older inputs are left
@@ -348,10 +349,6 @@ class Host(Part):
         if settings is None or settings is not self._settings:
             self._settings, self._intake.running = settings, [settings] if settings else []
             self._intake.set_books(self._intake.running, self._entries.seqs)
-
-
-def _record_of(row: Row) -> Record:
-    return Record(row.topic, 0, row.position, row.written_at // NS_PER_MS, row.value)
 
 
 def _with_topics(events: Iterable[Event]) -> Written:

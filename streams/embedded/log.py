@@ -22,6 +22,7 @@ from quorum.schemas.topics import (
     FILLS,
     JOURNAL,
     ORDERS,
+    PAPER_FILLS,
     REQUESTS,
     SNAPSHOTS,
     TARGETS,
@@ -31,13 +32,14 @@ from quorum.schemas.topics import (
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.embedded.cache import CACHE, Cache
 from quorum.streams.embedded.inbox import Inbox
+from quorum.streams.embedded.parts import record_of
 from quorum.streams.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
 from quorum.streams.event_log import E, EventLog
-from quorum.streams.journal.intake import PUBLIC
+from quorum.streams.journal.intake import ADDRESSED, PUBLIC
 from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower, OrderTopic
 from quorum.streams.ops.overview import NEWEST, Watcher
-from quorum.streams.raw_records import read_head
+from quorum.streams.raw_records import Record, read_head
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
@@ -113,6 +115,13 @@ class EmbeddedLog(EventLog):
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         return chain.from_iterable(self._events_in(rows, book) for rows in self.store.pages({topic: 0}))
+
+    def inputs(self) -> Iterator[Record]:
+        return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ADDRESSED, 0))))
+
+    def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
+        read = {(topic, 0): self.store.fact("inputs_read") + 1 for topic in ADDRESSED}
+        return read | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}  # each is committed with its entry
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         return (self._events_in(rows, book) for rows in self.store.newest(topic))

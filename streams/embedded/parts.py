@@ -19,7 +19,9 @@ from quorum.connectors.files.atomic_writes import sync
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.runtime.thread_priority import give_way
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import LogError, StoreError
+from quorum.streams.raw_records import Record
 
 LAKE, MANIFESTS = "lake", "manifests"
 ZSTD_LEVEL = 9
@@ -35,6 +37,11 @@ class Row(NamedTuple):
     topic: str
     written_at: int
     value: bytes
+
+
+def record_of(row: Row) -> Record:
+    """Return a stored input as the record that a sequencer reads."""
+    return Record(row.topic, 0, row.position, row.written_at // NS_PER_MS, row.value)
 
 
 class PartFile(NamedTuple):

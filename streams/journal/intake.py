@@ -39,6 +39,7 @@ from quorum.schemas.topics import (
     TARGET_TOPICS,
     TARGETS,
     TOPIC_OF,
+    TOPICS,
     TOPICS_OF,
 )
 from quorum.strategies.runtime import require_trusted
@@ -60,6 +61,8 @@ TIMELESS = frozenset(FILL_TOPICS)
 MARKET = frozenset({"ticks", "bars", "funding", "actions"})
 PUBLIC = MARKET | {"series", "tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
+ADDRESSED = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name not in PUBLIC)
+"""Input topics whose records name one book: fills, commands, verdicts and targets."""
 _LOWEST_PRICE: dict[type[Event], str] = {
     BarClosed: "low",
     TradeTicked: "price",

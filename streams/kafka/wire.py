@@ -49,6 +49,10 @@ class Position(msgspec.Struct, frozen=True):
     passed: dict[str, dict[str, Count]] = {}
     """How far reading had come, where that is beyond `offsets`: those stay before the markers after the last fill."""
 
+    def by_place(self) -> dict[Place, int]:
+        """Return the next offset to read in each input partition."""
+        return {(topic, int(n)): offset for topic, each in self.offsets.items() for n, offset in each.items()}
+
     def fills_read(self, partition: int) -> int:
         """Return the next offset to read in a partition of `fills`."""
         return self.offsets.get(FILLS, {}).get(str(partition), 0)

@@ -9,12 +9,10 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from hashlib import sha256
-from itertools import accumulate, groupby
-from typing import NamedTuple, NoReturn
+from itertools import accumulate, groupby, product
+from typing import Any, NamedTuple, NoReturn
 
 import pyarrow as pa
-from msgspec.structs import replace
 
 from quorum.archive.lake.chain_elements import File, Manifest, digest_of, read_link
 from quorum.archive.lake.chains import Partition
@@ -31,17 +29,22 @@ from quorum.schemas.codec import UNREADABLE, decode, decode_own, encode
 from quorum.schemas.errors import DivergedError, RefusedError, StoreError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import BOOK_NAME
-from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
+from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.streams.embedded import parts
 from quorum.streams.event_log import BookLog
+from quorum.streams.journal.intake import ADDRESSED
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, MOVED, read_frame
+from quorum.streams.kafka.wire import BY_BOOK, MOVED, Place, Position, read_frame
+from quorum.streams.ops.input_check import as_sent
+from quorum.streams.raw_records import Record
 
 OnProgress = Callable[[str, int, int], None]
 """Receives the name of a step, the amount done and the total."""
 CHECKING, READING = "checking the lake's files", "reading the lake"
-_CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, CONTROL, FILLS, PAPER_FILLS
+_CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, DEAD_LETTERS, *ADDRESSED
+_READ = *FileLog.topics, DEAD_LETTERS
+"""The topics whose rows count for the progress."""
 _ORIGINS = {CONTROL: (CONTROL,), FILLS: (FILLS, PAPER_FILLS)}
 """The topics that a journal's commands and fills come from."""
 
@@ -133,29 +136,40 @@ class ClusterLake(LakeLog):
         if faults:
             self._fail(faults[0], len(faults) - 1)
         self.files = sum(len(chain.files) for chain in self._chains)
-        self._rows = sum(link.manifest.rows for chain in self._of(*FileLog.topics) for link in chain.links)
+        self._rows = sum(link.manifest.rows for chain in self._of(*_READ) for link in chain.links)
         self._journaled: dict[str, dict[bytes, Point]] = {topic: {} for topic in _ORIGINS}
-        """The commands and fills that a sequencer has read from Kafka, by their `_as_sent`."""
+        """The commands and fills that a sequencer has read from Kafka, by their `as_sent`."""
+        self._position = Position()
+        """How far the inputs were read at the newest of the book's entries that `journal` has returned."""
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         return self._decoded(topic, book, (record.value for record in self._records(topic)))
 
     def journal(self, book: str) -> Iterator[list[Event]]:
         for record in self._records(JOURNAL):
-            try:
-                headers = dict(unpacked(record.headers))
-            except UNREADABLE:
-                self._fail(f"the headers of record {record.offset:,} of `{JOURNAL}` cannot be read")
+            headers = self._headers(JOURNAL, record)
             if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_own):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
                     # A sequencer halts a book with a difference of its own, which was never on a topic.
                     has_original = MOVED not in headers and type(entry) is not DifferenceFound
                     if has_original and (topic := TOPIC_OF[type(entry)]) in _ORIGINS:
-                        self._journaled[topic][_as_sent(entry)] = Point(entry.seq, entry.observed_at)
+                        self._journaled[topic][as_sent(entry)] = Point(entry.seq, entry.observed_at)
+                # The records of one transaction share their position, and the lake may end between them.
+                if entries and entries[-1].seq == frame[0].seqs[book]:
+                    self._position = frame[0]
                 yield entries
             else:
                 self.skipped[JOURNAL] += 1
+
+    def inputs(self) -> Iterator[Record]:
+        for chain in self._of(*ADDRESSED):
+            for record in (each for batch in records_in(self._store, chain) for each in batch):
+                if MOVED not in self._headers(chain.topic, record):
+                    yield Record(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
+
+    def inputs_read(self, book: str) -> dict[Place, int]:
+        return self._position.by_place()
 
     def lacking_inputs(self) -> Iterator[Lacking]:
         for name, topics in _ORIGINS.items():
@@ -165,7 +179,7 @@ class ClusterLake(LakeLog):
                 with suppress(RefusedError):  # the sequencer has refused it too
                     event = decode(record.value or b"")
                     if (event.book or event.key) == self.book:
-                        newest = max(newest, lacking.pop(_as_sent(event), newest))
+                        newest = max(newest, lacking.pop(as_sent(event), newest))
             if lacking:
                 yield Lacking(topics, sorted(lacking.values()), newest)
 
@@ -177,6 +191,12 @@ class ClusterLake(LakeLog):
                     if event.key == self.book:
                         return event
         return None
+
+    def _headers(self, topic: str, record: KafkaRecord) -> dict[str, Any]:
+        try:
+            return dict(unpacked(record.headers))
+        except UNREADABLE:
+            self._fail(f"the headers of record {record.offset:,} of `{topic}` cannot be read")
 
     def _of(self, *topics: str) -> list[Partition]:
         return [chain for chain in self._chains if chain.topic in topics]
@@ -193,11 +213,6 @@ class ClusterLake(LakeLog):
         for _, group in groupby(zip(manifests, ends, strict=True), lambda each: each[1] // BATCH_ROWS):
             for batch in segments_of(self._store, [manifest for manifest, _ in group], chain.moved):
                 yield from (records for _, records in batch)
-
-
-def _as_sent(event: Event) -> bytes:
-    """Return a digest of an input, without the fields that the sequencer may set when it writes the journal."""
-    return sha256(encode(replace(event, book="", seq=0, occurred_at=0, observed_at=0))).digest()
 
 
 class EmbeddedLake(LakeLog):
@@ -225,25 +240,36 @@ class EmbeddedLake(LakeLog):
         if self._manifests:
             self._check_newest(self._manifests[-1])
         self.files = len(files)
-        self._rows = sum(file.rows for name, file in files.items() if name.partition("/")[0] in FileLog.topics)
+        self._rows = sum(file.rows for name, file in files.items() if name.partition("/")[0] in _READ)
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for manifest in self._manifests:
-            rows: list[tuple[int, bytes]] = []
-            for file in manifest.files:
-                if file.name.startswith(f"{topic}/"):
-                    table = read_file(self._store, file.name, self._read(file), ("offset", "event"))
-                    if table.schema.types != [pa.int64(), pa.binary()] or any(x.null_count for x in table.columns):
-                        self._fail(f"{file.name} was not written by Quorum")
-                    rows += zip(*map(values_of, table.columns), strict=True)
-            yield from self._decoded(topic, book, (line for _, line in sorted(rows)))
+            rows = self._rows_in(manifest, topic)
+            yield from self._decoded(topic, book, (row.value for row in rows))
             self._advance(len(rows))
 
     def journal(self, book: str) -> Iterator[list[Event]]:
         return ([entry] for entry in self.events(JOURNAL, book))
 
+    def inputs(self) -> Iterator[Record]:
+        for manifest, topic in product(self._manifests, ADDRESSED):
+            yield from map(parts.record_of, self._rows_in(manifest, topic))
+
     def newest_progress(self) -> None:
         """Return None, because a SQLite log never archives the desk's progress reports."""
+
+    def _rows_in(self, manifest: parts.Manifest, topic: str) -> list[parts.Row]:
+        """Return a topic's rows in a segment, in order."""
+        rows: list[parts.Row] = []
+        for file in manifest.files:
+            if file.name.startswith(f"{topic}/"):
+                table = read_file(self._store, file.name, self._read(file), ("offset", "written_at", "event"))
+                has_nulls = any(column.null_count for column in table.columns)
+                if has_nulls or table.schema.types != [pa.int64(), pa.int64(), pa.binary()]:
+                    self._fail(f"{file.name} was not written by Quorum")
+                columns = zip(*map(values_of, table.columns), strict=True)
+                rows += (parts.Row(offset, topic, at, value) for offset, at, value in columns)
+        return sorted(rows)
 
     def _chain(self) -> Iterator[parts.Manifest]:
         first, previous, previous_key = 1, "", ""

@@ -30,11 +30,12 @@ from quorum.schemas.errors import DivergedError, LogError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import BOOKS, EVENT_TYPES, JOURNAL
-from quorum.storage.log import SUMS
+from quorum.storage.log import SUMS, FileLog
 from quorum.storage.rundir import BOOK, LOG, RunDir
 from quorum.streams.event_log import BookLog
 from quorum.streams.lake.log import LakeLog, open_lake
 from quorum.streams.ops.export import Exported, copy_log, export
+from quorum.streams.raw_records import Record
 
 
 class Session(NamedTuple):
@@ -75,16 +76,26 @@ class Session(NamedTuple):
 
 
 class _FolderLog(BookLog):
-    """An exported log, read again."""
+    """A lake's log, read again from its export. What an export does not have still comes from the lake."""
 
-    def __init__(self, run: RunDir, where: str) -> None:
-        self._run, self.where = run, where
+    def __init__(self, run: RunDir, lake: LakeLog) -> None:
+        self._run = run
+        self._lake = lake
+        self.where = lake.where
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
+        if topic not in FileLog.topics:
+            return self._lake.events(topic, book)
         return self._run.events(topic, *EVENT_TYPES)
 
     def journal(self, book: str) -> Iterator[list[Event]]:
         return ([entry] for entry in self.events(JOURNAL, book))
+
+    def inputs(self) -> Iterator[Record]:
+        return self._lake.inputs()
+
+    def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
+        return self._lake.inputs_read(book)
 
 
 def read_session(where: str, book: str, out: Path) -> Session:
@@ -105,7 +116,7 @@ def read_session(where: str, book: str, out: Path) -> Session:
                 f"{where}: no entry of {lake.book} is complete{rest}; if the book or the archiver has just started,"
                 " try again in a minute, or else see `quorum ops lake status`"
             )
-        exported = export(_FolderLog(run, lake.where), lake.book, out, last=extent.last.seq)
+        exported = export(_FolderLog(run, lake), lake.book, out, last=extent.last.seq)
     return Session(lake, replace(exported, duplicates=whole.duplicates), extent)
 
 

@@ -26,7 +26,9 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
+from quorum.storage.unjournaled import Unjournaled
 from quorum.streams.event_log import BookLog
+from quorum.streams.ops.input_check import check_inputs
 
 
 class Exported(msgspec.Struct, frozen=True):
@@ -45,8 +47,9 @@ def export(
     """Write `book.json` and `log/` up to the entry `last`, or with all that a book's desk has processed so far.
 
     The settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without
-    `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Raises
-    LogError if the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
+    `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Inputs
+    that the journal lacks are noted for the audit. Raises LogError if the desk has processed nothing yet, DivergedError
+    if the journal is lost or has a gap.
     """
     exported, logged = copy_log(event_log, name, out, last or _processed(event_log, name), market_data=market_data)
     if not exported.journal_entries:
@@ -54,7 +57,17 @@ def export(
     if (book := logged or book) is None:
         raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
+    if market_data:  # a rehearsal is audited against its archive instead
+        _unjournaled(event_log, name, out).write(out)
     return exported
+
+
+def _unjournaled(event_log: BookLog, name: str, out: Path) -> Unjournaled:
+    """Return the inputs that the journal lacks. A lost or blocked input topic must not prevent an export."""
+    try:
+        return check_inputs(event_log, name, out)
+    except LogError as error:
+        return Unjournaled(unchecked=f"whether the journal has all inputs, because they cannot be read ({error})")
 
 
 def copy_log(

@@ -273,11 +273,13 @@ def test_a_lake_with_sound_manifests_and_forged_events_fails(rig: Rig, tmp_path:
         assert expected in failure(cluster_lake(tmp_path / str(n), topics | forged))
 
 
-def test_a_fill_that_differs_from_its_original_is_reported(rig: Rig, tmp_path: Path) -> None:
+def test_a_fill_that_differs_from_its_original_fails(rig: Rig, tmp_path: Path) -> None:
     topics = topics_of(rig)
     fills = [replace(x, price=x.price * 2) if isinstance(x, OrderFilled) else x for x in topics["paper-fills"]]
-    audited = succeed("audit", cluster_lake(tmp_path / "lake", topics | {"paper-fills": fills}))
-    assert f"not checked: the originals of {len(rig.entries(OrderFilled))} of the journal's entries" in audited
+    first = rig.entries(OrderFilled)[0]
+    error = failure(cluster_lake(tmp_path / "lake", topics | {"paper-fills": fills}))
+    assert first.id in error
+    assert f"differs from entry {first.seq}" in error
 
 
 def test_orders_are_not_proven_by_blaming_them_on_another_release(rig: Rig, tmp_path: Path) -> None:

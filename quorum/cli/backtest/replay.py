@@ -213,9 +213,9 @@ def audit(
     A LAKE is the permanent copy of a live log, in a folder or at s3://BUCKET/PREFIX. Auditing it needs no Kafka. The
     output names the last journal entry for which the lake has all events.
 
-    The exit code is 1 at the first difference, and also if one of the book's files in a lake is damaged or a topic ends
-    over 15 minutes before the others. It is 4 if your code raises an exception, or if the original run ended in an
-    internal failure that happens again.
+    The exit code is 1 at the first difference, or if a live book's journal lacks a fill or a command. It is also 1 if
+    one of the book's files in a lake is damaged, or a topic ends over 15 minutes before the others. It is 4 if your
+    code raises an exception, or if the original run ended in an internal failure that happens again.
 
     Example: quorum audit runs/btc
 

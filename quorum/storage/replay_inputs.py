@@ -17,7 +17,7 @@ from quorum.storage.rundir import REPLAYED, SUMMARY
 class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """The archive, period and recorded answers that a backtest read, saved as `replay.json` so that it can be audited.
 
-    Paths are stored as given; relative ones are resolved from the audit's working directory.
+    Paths are stored as given; `local_places` resolves relative ones.
     """
 
     archive: str

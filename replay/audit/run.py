@@ -22,7 +22,7 @@ from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.storage.log import JOURNAL, NOT_AUDITABLE
-from quorum.storage.replay_inputs import Replayed
+from quorum.storage.replay_inputs import Replayed, local_places
 from quorum.storage.rundir import BOOK, RunDir
 
 
@@ -60,8 +60,12 @@ def audit(
             raise ArchiveError(
                 f"{run_dir}: its archive is in a bucket, which is read only if you name it; add --archive {place}"
             )
-        if not place.exists():
-            raise ArchiveError(f"{place}: the archive of {run_dir} was not found; name its new location with --archive")
+        # A relative path may be meant from a folder above the run, if that is no longer the working directory.
+        place = next(filter(Path.exists, [place, *local_places(replayed.archive, run_dir)]), None)
+        if place is None:
+            raise ArchiveError(
+                f"{replayed.archive}: the archive of {run_dir} was not found; name its new location with --archive"
+            )
     allowed = AllowedCode(admitted(code))
     with ExitStack() as opened:
         if place is None or is_live:

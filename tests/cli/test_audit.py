@@ -10,6 +10,7 @@ import pytest
 
 from quorum.replay.provenance import this_provenance
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
+from tests.cli.markets import dates, import_text, write_book
 from tests.tiers import sampled
 
 
@@ -29,6 +30,20 @@ def test_audit_proves_the_golden_session(copy: Path) -> None:
         rf"{copy}: \d+ derived events rebuilt from 228 market events and \d+ journal entries, every byte equal", first
     )
     assert (listed[0], "taken on trust:" in listed) == ("proven:", True)
+
+
+def test_a_run_on_several_adjusted_files_passes_from_any_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ids = [f"{name}/USD@x" for name in "FEDCBA"]
+    rows = "".join(f"{day},50,51,49,50,{40 + n},9000\n" for n, day in enumerate(dates("2024-04-01", 5)))
+    for each in ids:
+        import_text(tmp_path, each, f"Date,Open,High,Low,Close,Adj Close,Volume\n{rows}")
+    monkeypatch.chdir(tmp_path)
+    assert quorum("replay", write_book(Path(), ids), "--out", "run").code == 0
+    assert quorum("audit", "run").code == 0
+    monkeypatch.chdir("run")
+    assert quorum("audit", ".").code == 0
 
 
 @pytest.mark.parametrize(

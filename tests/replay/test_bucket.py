@@ -37,7 +37,7 @@ from tests.faultproxy import Fault, FaultProxy
 from tests.patience import wait_for
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.unaudited]  # an audit would add to the requests that they count
 
 HOUR = NS_PER_DAY // 24
 

@@ -149,6 +149,7 @@ def test_a_what_if_equals_a_replay_from_scratch(seed: int, tmp_path: Path, monke
     assert compare_runs(a, b) == compared
 
 
+@pytest.mark.unaudited
 def test_a_limit_neither_loads_nor_aligns_the_votes(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(RecordedVerdicts, "add")
     compared = what_if(run, tmp_path, settings={"risk.max_orders_per_day": 1})

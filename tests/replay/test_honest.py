@@ -103,6 +103,7 @@ def test_audit_accepts_an_archive_that_grew_but_not_one_that_shrank(tmp_path: Pa
         audit(tmp_path / "run")
 
 
+@pytest.mark.unaudited
 @pytest.mark.parametrize(("has_grown", "found"), [(False, "run.archive"), (True, "run.duplicates_dropped")])
 def test_a_summary_cannot_excuse_false_facts_by_claiming_other_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, has_grown: bool, found: str
@@ -193,6 +194,7 @@ class BullishVoter:
 
 
 @pytest.mark.slow
+@pytest.mark.unaudited
 @pytest.mark.parametrize(
     "forged",
     [

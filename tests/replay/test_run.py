@@ -273,7 +273,8 @@ def test_an_hourly_book_runs_if_minute_bars_begin_before_hourly_bars(
     write(tmp_path / "a", "bars", table("bars", hours), "hours")
     settings = Settings(archive=tmp_path / "a", out=tmp_path / "run", report=False)
     features = msgspec.structs.replace(BOOK.features, bar_s=3600)
-    result = Run(msgspec.structs.replace(book(BTC), features=features), settings).run(lambda _: None)
+    hourly = msgspec.structs.replace(BOOK, instruments=book(BTC).instruments, features=features)
+    result = Run(hourly, settings).run(lambda _: None)
     assert result.run["market_events"] == 310
 
 

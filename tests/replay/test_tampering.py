@@ -160,6 +160,7 @@ def test_audit_detects_a_change_to_any_figure_that_is_not_trusted(run: Path) -> 
     assert passed(run, forgeries) == trusted
 
 
+@pytest.mark.unaudited
 @pytest.mark.parametrize("fact", [{"duplicates_dropped": 1}, {"refused": {"duplicate": 1}}, {"has_session": True}])
 def test_audit_detects_a_false_fact_about_the_archive_with_its_caveat(
     run: Path, tmp_path: Path, fact: dict[str, object], monkeypatch: pytest.MonkeyPatch

@@ -182,7 +182,7 @@ def test_an_interrupt_stops_the_caller_and_keeps_the_partial_result(monkeypatch:
     run_engine, interrupts = Engine.run, iter([False, True, True])
 
     def interrupted(*args: Any) -> Iterator[Any]:
-        is_due = next(interrupts)
+        is_due = next(interrupts, False)
         for frame in run_engine(*args):
             if is_due:
                 is_due = False

@@ -194,6 +194,7 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
     assert {topic.name for topic in TOPICS if topic.is_input} == {letter.position.split("/")[0] for letter in letters}
     audited = audit(tmp_path / "run")
     assert audited.journal_entries == done.journal_entries
+    assert not audited.not_checked, "each input that the journal lacks has its dead letter"
     types = session.count_types(tmp_path / "run")
     expected = Counter(kind.__name__ for kind, _ in GOOD) + Counter({"OrderFilled": 1})
     assert {name: types[name] for name in expected} == dict(expected), "each that is good is journaled once"

@@ -397,6 +397,22 @@ def test_a_book_whose_journal_is_lost_cannot_be_exported(tmp_path: Path) -> None
     Stage().play(scene)
 
 
+def test_an_audit_names_a_command_that_the_sequencer_has_skipped(tmp_path: Path) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.trade(3)
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(Sequencer, "_process", lambda *_: None)
+                stage.command(BookResumed, operator="test")
+                stage.trade(1)
+            stage.trade(3)
+        export(KafkaLog(KAFKA), BOOK.name, tmp_path)
+
+    Stage().play(scene)
+    with pytest.raises(DivergedError, match=r"BookResumed \S+ at control/0/1"):
+        audit(tmp_path)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("lost_s", [13, 20])
 def test_an_audit_names_the_decisions_whose_entries_were_lost_and_verifies_the_rest(

@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from decimal import localcontext
-from functools import reduce
 from heapq import merge
 from itertools import chain, islice
-from operator import attrgetter, or_
+from operator import attrgetter
 from types import MethodType
 from typing import Any, get_args
-
-import msgspec
 
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.explain.evidence import LINKS, Reason
@@ -29,7 +26,6 @@ from quorum.reports.measures.trades import Bookings, Trading
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import encode_lines
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.actions import ActionApplied
@@ -73,8 +69,6 @@ class Tally:
         self._booked: dict[str, Any] = {}
         """Bookings and corporate actions whose position has not come yet."""
         self._known_as |= dict.fromkeys((*get_args(Booking), ActionApplied), self._booked)
-        self._kinds = dict.fromkeys((*self._handlers, *self._known_as))
-        """The types of events that count."""
         self._working: set[str] = set()
         self._signals: dict[str, ConsensusReached] = {}
         """The last one of each instrument."""
@@ -84,14 +78,14 @@ class Tally:
     def read(cls, run: RunDir) -> Tally:
         """Compute a run's statistics from the files of its log."""
         tally = cls(run, run.book())
+        kinds = dict.fromkeys((*tally._handlers, *tally._known_as))
         absent = (JOURNAL,) if run.log_mode() == "decisions" else DECISION_INPUTS
-        tally._apply(merge(*(run.events(topic, *tally._kinds) for topic in TOPICS if topic not in absent), key=_SEQ))
+        tally._apply(merge(*(run.events(topic, *kinds) for topic in TOPICS if topic not in absent), key=_SEQ))
         return tally
 
     def follow(self, written: Mapping[str, Iterable[Event]]) -> None:
         """Add the next events, given by topic, to the statistics. They must already be in the log's files."""
-        events = (each for topic in TOPICS for each in written.get(topic, ()) if type(each) in self._kinds)
-        self._apply(_as_logged(sorted(events, key=_SEQ)))
+        self._apply(sorted(chain.from_iterable(written.get(topic, ()) for topic in TOPICS), key=_SEQ))
 
     def _apply(self, events: Iterable[Event]) -> None:
         handlers, known_as = self._handlers, self._known_as
@@ -157,12 +151,3 @@ class Tally:
             known.update(kept[topic])
         self.trading.forget(filter(None, self._known["orders"].values()), self._recent)
         self._forget_at = 2 * sum(map(len, kept.values())) + self._recent
-
-
-def _as_logged(events: list[Event]) -> list[Event]:
-    """Return events as an audit will read them from the log, where maps are sorted and a float is never an int."""
-    if not events:
-        return []
-    union: Any = reduce(or_, set(map(type, events)))
-    decoder: msgspec.json.Decoder[Event] = msgspec.json.Decoder(union)
-    return decoder.decode_lines(encode_lines(events))

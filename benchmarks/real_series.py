@@ -3,18 +3,17 @@
     python -m benchmarks.real_series [--caveats] [NAME ...]
 
 The rule is long with all equity while the close is above its mean of 50 bars, and trades at the next open at no cost.
-A purchase is cut to the cash there is.
-The loop shares no code with Quorum, and takes only cash and lot size from the book. The last column shows what whole
-lots changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
+The mean is that of closes with dividends, and a purchase is cut to the cash there is, except in futures. The loop
+shares no code with Quorum, and takes only cash and lot size from the book. The last column shows what whole lots
+changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
 
-34 of the 40 series are within that. In five others, an entry expires in a gap while the loop's waits:
+38 of the 40 series are within that. The other two are:
 
-- EEM (-0.8 %), GAZP (+0.8 %) and 500325 (+9.1 %) have gaps in their prices.
-- HPG (-0.8 %) has no calendar that knows Vietnam's New Year.
-- CBA.AX (-41.5 %) has one new price a month and no volume before 1999. One exit there also fills on an ex-dividend day,
-  at a repeated price.
-
-600036.SH (+59.8 %) gets the dividends and bonus shares that its `pre_close` shows, which the loop ignores.
+- CBA.AX (+6.6 %), which has one new price a month and no volume before 1999. All trades after that are on the same
+  days. Where a row only repeats the price on an ex-dividend day, the loop's mean counts the dividend as a rise. Quorum
+  is right to wait for a new price. The loop is right about 1994-09-28, when Quorum sells at such a repeated price.
+- 600036.SH (+88.8 %), where Quorum is right. It gets the dividends and bonus shares that the file's `pre_close` shows,
+  and the loop ignores them. Both count two rights issues as losses, which Quorum says in a caveat.
 
 With `--caveats`, the rule runs with the default costs instead, and the caveats of each series are printed and counted
 by kind. Each should be true of its file, and change what a reader believes or does.
@@ -31,6 +30,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from statistics import fmean
 from tempfile import TemporaryDirectory
@@ -138,15 +138,29 @@ SERIES: dict[str, Series | Export] = {
 }
 
 
-def plain_loop(bars: list[Bar], cash: float, lot: float) -> float:
+def with_dividends(bars: list[Bar]) -> list[float]:
+    """Return closes whose returns include the dividends, as those of an adjusted close do."""
+    factor = 1.0
+    closes = [bars[0].close]
+    for before, bar in pairwise(bars):
+        if bar.dividend:
+            factor *= before.close / (before.close - bar.dividend)
+        closes.append(bar.close * factor)
+    return closes
+
+
+def plain_loop(bars: list[Bar], cash: float, lot: float, *, is_future: bool) -> float:
     """Return the rule's final equity. `lot` is what one lot gains when the price rises by 1."""
-    closes, held, wanted = [bar.close for bar in bars], 0.0, 0.0
+    closes = [bar.close for bar in bars]
+    adjusted = with_dividends(bars)
+    held = 0.0
+    wanted = 0.0
     for now, bar in enumerate(bars[BARS:], BARS):
-        is_above = closes[now - 1] > fmean(closes[now - BARS : now]) * MARGIN
+        is_above = adjusted[now - 1] > fmean(adjusted[now - BARS : now]) * MARGIN
         wanted = (held or wanted or cash / closes[now - 1] // lot * lot) if is_above else 0.0
         cash += held * bar.dividend
         if not bar.is_suspended:
-            if wanted and not held:  # no loan
+            if wanted and not held and not is_future:  # no loan
                 wanted = min(wanted, cash / bar.open // lot * lot)
             cash, held = cash - (wanted - held) * bar.open, wanted
     return cash + held * closes[-1]
@@ -182,8 +196,11 @@ def is_right(name: str) -> bool:
     cash = summary["start_equity"]
     ours = float(summary["end_equity"])
     bars = series.bars()
-    right, lowest = plain_loop(bars, cash, lot * series.multiplier), min(bar.close for bar in bars)
-    off_pct, lots_pct = (ours / right - 1) * 100, (right / plain_loop(bars, cash, 1e-9) - 1) * 100
+    lowest = min(bar.close for bar in bars)
+    loop = partial(plain_loop, bars, cash, is_future=series.multiplier > 1)
+    right = loop(lot * series.multiplier)
+    off_pct = (ours / right - 1) * 100
+    lots_pct = (right / loop(1e-9) - 1) * 100
     print(f"{name:10} {len(bars):6,} {lowest:9.3g} {ours:16,.2f} {right:16,.2f} {off_pct:9.4f} {lots_pct:7.3f}")
     return abs(off_pct) <= TOLERANCE_PCT
 

@@ -21,6 +21,8 @@ class Order(NamedTuple):
     size: float
     level: float = 0.0
     stop: float = 0.0
+    budget: float = 0.0
+    """What a purchase of whole shares may cost at most, or 0 for no limit."""
 
     def is_reached(self, price):
         """Return whether it trades at a price. A resting limit needs more than a touch."""
@@ -49,13 +51,15 @@ class Account:
             prices = {x: price if x.is_reached(price) else round(x.level, 8) for x in reached}
             order = min(reached, key=lambda x: abs(prices[x] - price))
             price = prices[order]
-            if order.size * self.held >= 0:
-                self.average = (self.average * self.held + price * order.size) / (self.held + order.size)
-            self.cash, self.held = self.cash - order.size * price, self.held + order.size
+            size = min(order.size, order.budget // price) if order.budget else order.size
+            if size * self.held >= 0:
+                self.average = (self.average * self.held + price * size) / (self.held + size)
+            self.cash -= size * price
+            self.held += size
             self.stop = order.stop or self.stop
             # The end of the position ends all orders, and a stop entry ends the one on the other side.
             self.orders = [x for x in self.orders if x != order and self.held and order.kind != "stop"]
-            yield order.size, price
+            yield size, price
 
 
 def run(symbol, bars, decide, **columns):
@@ -73,13 +77,13 @@ def run(symbol, bars, decide, **columns):
 
 
 def ema_margin():
-    """Lean's MovingAverageCrossAlgorithm, which buys whole shares for all its equity."""
+    """Lean's MovingAverageCrossAlgorithm, which buys whole shares for all its equity, here without a loan."""
 
     def decide(bar, account):
         if account.held and bar.fast < bar.slow:
             account.orders = [Order("market", -account.held)]
         elif not account.held and bar.fast > 1.00015 * bar.slow:
-            account.orders = [Order("market", account.cash // bar.close)]
+            account.orders = [Order("market", account.cash // bar.close, budget=account.cash)]
 
     bars = daily("spy")
     return run("SPY", bars, decide, fast=talib.EMA(bars.close, 15), slow=talib.EMA(bars.close, 30))

@@ -51,14 +51,25 @@ def fills(**arguments: Any) -> list[Fill]:
 
 
 def rebalanced(weights: Any, opens: Any = YAHOO.Open, lots: int = 1) -> list[Fill]:
-    """Size at each row's close, and trade at the next open."""
-    cash, held, done = 100_000.0, dict.fromkeys(weights, 0.0), []
+    """Size at each row's close, and trade at the next open. Purchases are cut to the cash unless a loan is wanted."""
+    cash = 100_000.0
+    held = dict.fromkeys(weights, 0.0)
+    done = []
     for day, row in weights.dropna(how="all").fillna(0).iterrows():
         closes, prices = YAHOO.Close[:day].iloc[-1].dropna(), opens[opens.index > day].iloc[0]
         equity = cash + sum(held[symbol] * close for symbol, close in closes.items())
-        for symbol, close in closes.items():
-            if change := round(trunc(row[symbol] * equity / close * lots) / lots - held[symbol], 4):
-                cash, held[symbol] = cash - change * prices[symbol], held[symbol] + change
+        changes = {x: round(trunc(row[x] * equity / close * lots) / lots - held[x], 4) for x, close in closes.items()}
+
+        costs = [change * prices[symbol] for symbol, change in changes.items()]
+        needed = sum(cost for cost in costs if cost > 0)
+        available = cash - sum(cost for cost in costs if cost < 0)
+        if needed > available and row.clip(lower=0).sum() <= 1:
+            changes |= {x: trunc(n * available / needed * lots) / lots for x, n in changes.items() if n > 0}
+
+        for symbol, change in changes.items():
+            if change:
+                cash -= change * prices[symbol]
+                held[symbol] += change
                 done.append((symbol, prices[symbol], change))
     return done
 
@@ -97,10 +108,12 @@ def test_a_signal_of_any_shape_ends_as_in_backtesting_py(shape: str) -> None:
         if not UP[self.data.index[-1]]:
             self.position.close()
         elif not self.position:
-            self.buy(size=int(self.equity / self.data.Close[-1]))
+            # Without margin, backtesting.py would cancel a purchase that the open makes too dear. Quorum cuts it.
+            next_open = ONE.Open.shift(-1)[self.data.index[-1]]
+            self.buy(size=int(self.equity / max(self.data.Close[-1], next_open)))
 
     follower = type("Follower", (backtesting.Strategy,), {"init": lambda _: None, "next": step})
-    theirs = backtesting.Backtest(ONE, follower, cash=100_000, margin=0.5).run()
+    theirs = backtesting.Backtest(ONE, follower, cash=100_000).run()
     bars, signal = SIGNALS[shape]()
     assert api.replay(bars=bars, signal=signal, **FREE).summary.end_equity == pytest.approx(
         theirs["Equity Final [$]"], abs=0.005

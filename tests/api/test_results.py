@@ -188,6 +188,7 @@ def test_deleting_leaves_the_data_and_the_answers_in_a_folder(toy: Desk) -> None
         assert sorted(each.name for each in Path(folder).iterdir()) == ["a.cassette", "archive"]
 
 
+@pytest.mark.unaudited
 def test_replacing_and_deleting_a_run_keep_and_name_the_users_files(toy: Desk) -> None:
     succeed("replay toy.yaml --out runs/one --no-report")
     mine = ["failed/log/why.txt", "log/a.cassette", "log/notes.txt", "notes.txt"]

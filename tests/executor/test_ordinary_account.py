@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorum.connectors.venues.ccxt_alpaca import AlpacaVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.events.execution import NO_POWER, OrderRejected, OrderRequested
+from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
@@ -91,14 +91,8 @@ def world() -> Iterator[Stocks]:
         yield Stocks(broker, venue, clock.advance, ALPACA, **book)
 
 
-@pytest.mark.parametrize(
-    ("sale_takes_s", "held", "alerts"),
-    [(0, [49, 44, 0], [f"B@x: an entry ended at 44 of 49; {NO_POWER}"]), (90, [46, 46, 0], [])],
-    ids=["sized at the old prices", "sized at the new prices"],
-)
-def test_a_rotation_into_a_gap_spends_what_its_sale_frees(
-    world: Stocks, sale_takes_s: int, held: Any, alerts: Any
-) -> None:
+@pytest.mark.parametrize("sale_takes_s", [0, 90], ids=["sized at the old prices", "sized at the new prices"])
+def test_a_rotation_into_a_gap_spends_what_its_sale_frees(world: Stocks, sale_takes_s: int) -> None:
     """The sale leaves 9,802 dollars, which pay for 93 shares at 105."""
     world.weigh(C=1)
     world.trade()
@@ -112,7 +106,7 @@ def test_a_rotation_into_a_gap_spends_what_its_sale_frees(
     world.trade(sale_takes_s, 10)
     world.move(C=98)
     world.trade(60, 4)
-    assert (world.held(), world.alerts()) == (held, alerts)
+    assert (world.held(), world.alerts()) == ([46, 46, 0], [])
     world.check_at_rest()
 
 

@@ -20,7 +20,7 @@ BUGS = {
         "return 0",
     ),
     "missed-question-is-dropped": Bug("desk", 2, "agents.consensus.questions", "back_at + FEED_START_NS", "back_at"),
-    "rotation-stays-cut": Bug("desk", 8, "agents.risk.entries", "cut.is_final = False", "cut.is_final = True"),
+    "rotation-stays-cut": Bug("desk", 30, "agents.risk.entries", "cut.is_final = False", "cut.is_final = True"),
     "strategy-ignores-a-split": Bug(
         "strategy",
         60,

@@ -106,10 +106,15 @@ def adjusted(folder: Path, lean: Path, symbol: str, first: str, end: str, **chan
 
 
 def test_set_holdings_market_on_open(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
-    """The same order at the next open, with LEAN's fees, which it takes off the amount to invest."""
+    """The same order at the next open, with LEAN's fees, which it takes off the amount to invest.
+
+    The open is higher, so LEAN borrows for the last nine of its shares, and Quorum leaves them out.
+    """
     risk = ALL_IN | {"order_pct": 99.75 * (1 - 32.32 / 100_000)}
     equity, fill = adjusted(tmp_path, shared_data("lean/equity/usa"), "aapl", "20131007", "20131012", risk=risk)
-    assert (equity, float(fill.fee)) == pytest.approx((100_660.71, 32.32), abs=0.01)
+    ordered = fill.quantity + fill.leaves_quantity
+    assert (ordered, fill.leaves_quantity, fill.fee) == (6463, 9, Decimal("0.005") * fill.quantity)
+    assert (equity - 100_000) * float(ordered / fill.quantity) == pytest.approx(660.71, abs=0.01)
 
 
 def test_fill_outside_hours_minute_resolution(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:

@@ -27,6 +27,8 @@ def week() -> dict[str, Any]:
 
 WANTED = {"wanted": [None, 1, None, 1, 0, 0, -1, -1]}
 FREE: dict[str, Any] = {"venue": {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}}
+BOUGHT_AND_HELD = 100_000 + 100_000 // 100.125 * (100.875 - 100.125)
+"""The final equity of the week, if the cash buys whole shares at the second open."""
 
 
 @pytest.mark.slow
@@ -132,8 +134,8 @@ def test_workers_sweep_columns_of_the_bars(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.chdir(tmp_path)
     bars = week() | {"down": [-1] * 8, "up": [1] * 8}
     swept = api.sweep(bars=bars, vary={"signal": ["down", "up"]}, **FREE)
-    assert swept.results.column("end_equity").to_pylist() == [100_750, 99_250]
-    assert api.replay(bars=bars, **swept.best, **FREE).summary.end_equity == 100_750
+    assert swept.results.column("end_equity").to_pylist() == [BOUGHT_AND_HELD, 99_250]
+    assert api.replay(bars=bars, **swept.best, **FREE).summary.end_equity == BOUGHT_AND_HELD
 
 
 @pytest.mark.slow
@@ -145,7 +147,7 @@ def test_a_row_of_swept_signals_is_replayed_and_audited_without_trust(
     api.sweep(bars=week(), vary={"signal": {"down": [-1] * 8, name: [1] * 8}}, out="swept", workers=1, **FREE)
     assert Study.read(Path("swept")).is_replayable
     assert (done := quorum("replay", "swept", "--row", "1", "--out", "row")).code == 0, done
-    assert api.Run("row").summary.end_equity == 100_750
+    assert api.Run("row").summary.end_equity == BOUGHT_AND_HELD
     assert "by running that code again" in " ".join(quorum("audit", "row").out.split())
 
 

@@ -40,6 +40,8 @@ class Funds:
         self._clearing = clearing
         self._state = clearing.state
         self._listings = listings
+        self._by_name = sorted(listings, key=lambda listing: clearing.book.instruments[listing.index].id)
+        """The order of the fills, which must not depend on how the book lists its instruments."""
         self._with_orders = with_orders
         self._trade = trade
         self.awaited = {listing.index for listing in listings if listing.held.is_awaited}
@@ -88,7 +90,7 @@ class Funds:
     def release(self, now: int) -> list[Event]:
         """Match the bars that were held, and return the events. They are observed at `now`, in ns."""
         bars = {}
-        for listing in self._listings:
+        for listing in self._by_name:
             self.note_arrival(listing)
             if listing.held.unfunded_bar:
                 bars[listing] = replace(listing.held.unfunded_bar, observed_at=now)

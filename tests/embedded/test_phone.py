@@ -316,7 +316,7 @@ def test_each_fill_is_told_once_with_its_reason_across_restarts(phone: Phone, ap
     )
     rest = f"{buy.leaves_quantity} of the order unfilled"  # the cash pays for no more
     assert first.startswith(f"Paper: bought {buy.quantity} {BTC} at {buy.price:,}, {rest}. Now long {buy.quantity}, ")
-    assert first.endswith("Why: buy_and_hold wants long")
+    assert first.endswith("Why: buy_and_hold wants long (as of 2024-01-01 00:00 UTC)")
     loss = (buy.price - sell.price) * sell.quantity
     assert f"at {sell.price}. Now flat, realized \u2212{loss:,.2f}, fee {sell.fee:.2f} USD. Why: stop " in second
 

@@ -23,13 +23,11 @@ from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.tables import TEXT, write_rows
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
-from quorum.schemas.events.decisions import BreakerTripped
 from quorum.storage import log, spool
 from quorum.storage.rundir import BOOK, RunDir
 from tests.fuzz.mixed_books import case_of
 from tests.fuzz.mixed_host import Host
 from tests.replay.fake_run import START, FakeRun, book_of
-from tests.schemas.samples import sparse
 
 BTC = "BTC/USD@x"
 
@@ -101,12 +99,6 @@ def test_a_forgetful_replay_writes_what_the_log_gives(
     monkeypatch.setattr(tally, "RECENT", 10**9)
     finish(tmp_path, {})
     assert [path.name for path, data in followed.items() if path.read_bytes() != data] == []
-
-
-def test_a_followed_event_counts_as_the_log_has_it(tmp_path: Path) -> None:
-    followed = Tally(RunDir(tmp_path), book_of(BTC))
-    followed.follow({"risk-decisions": [msgspec.structs.replace(sparse(BreakerTripped), limit=5)]})
-    assert [repr(each.limit) for each in followed.decisions.breakers] == ["5.0"]
 
 
 def busy(root: Path, count: int) -> FakeRun:

@@ -76,13 +76,21 @@ def test_export_check_names_an_outdated_file_without_changing_it(tmp_path: Path,
 
 def test_export_removes_the_schema_of_a_deleted_event(tmp_path: Path) -> None:
     left_over = exported(tmp_path) / "schemas" / "BarOpened.json"
-    left_over.write_text("{}")
+    left_over.write_text(left_over.with_name("BarClosed.json").read_text().replace("BarClosed", "BarOpened"))
     result = run("--check", "--out", tmp_path)
     assert result.exit_code == 1
     assert str(left_over) in result.stderr
     assert left_over.exists()
     assert run("--out", tmp_path).stdout.endswith("1 removed\n")
     assert not left_over.exists()
+
+
+def test_export_keeps_the_users_own_schema(tmp_path: Path) -> None:
+    own = exported(tmp_path) / "schemas" / "MySignal.json"
+    own.write_text('{"$ref": "urn:quorum:event:BarClosed:1"}')
+    assert run("--check", "--out", tmp_path).exit_code == 0
+    exported(tmp_path)
+    assert own.exists()
 
 
 def test_rejects_an_export_path_that_cannot_be_written(tmp_path: Path) -> None:

@@ -73,7 +73,7 @@ def _export(out: Path, *, check: bool) -> None:
     schemas = out / "schemas"
     expected = {schemas / f"{name}.json": text for name, text in _schemas().items()}
     outdated = [path for path, text in expected.items() if not path.is_file() or path.read_text("utf-8") != text]
-    surplus = [path for path in sorted(schemas.glob("*.json")) if path not in expected]
+    surplus = [path for path in sorted(schemas.glob("*.json")) if path not in expected and _is_ours(path)]
     if check:
         if outdated or surplus:
             fail(*(f"{path} is out of date; run `quorum data schema --out {out}`" for path in (*outdated, *surplus)))
@@ -88,6 +88,14 @@ def _export(out: Path, *, check: bool) -> None:
     except OSError as error:
         raise ArchiveError(f"{out} cannot be written: {error.strerror}") from None
     say(f"{out}: {len(outdated)} of {len(expected)} files written, {len(surplus)} removed")
+
+
+def _is_ours(path: Path) -> bool:
+    """Return whether a file is the schema of one of Quorum's events. The folder may have the user's own as well."""
+    try:
+        return b'"$id": "urn:quorum:event:' in path.read_bytes()
+    except OSError:
+        return False
 
 
 def _validate(file: Path) -> None:

@@ -196,7 +196,7 @@ def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
         yield f"{watch.stop_waits}."
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
-            f"The rule warmed up until {formats.moment(watch.answered_at)[:16]} UTC, for"
+            f"The strategy warmed up until {formats.moment(watch.answered_at)[:16]} UTC, for"
             f" {(watch.answered_at - start) / (end - start):.0%} of the run. That time counts in all figures, buy and"
             " hold included; a later start leaves it out."
         )

@@ -141,6 +141,15 @@ class Run:
             self.unanswered = tuple(unanswered(self._asked))
             self._source = self._opened()
 
+    def _facts_of_inputs(self, engine: Backtest) -> dict[str, object]:
+        """Return the run's warm-up and the caveats of its frames, as far as it has them."""
+        facts: dict[str, object] = {}
+        if self._past:
+            facts["warm_up"] = self._past.used(is_enough=engine.warmed)
+        if self.settings.frame_caveats is not None:
+            facts["frame_caveats"] = self.settings.frame_caveats
+        return facts
+
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
         began = time.perf_counter()
         settings, source, past = self.settings, self._source, self._past
@@ -175,10 +184,7 @@ class Run:
         finally:
             log_sha256 = log.close()
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
-        if past:
-            facts["warm_up"] = past.used(is_enough=engine.warmed)
-        if settings.frame_caveats is not None:
-            facts["frame_caveats"] = settings.frame_caveats
+        facts |= self._facts_of_inputs(engine)
         facts["timing"] = timing(engine.seq, time.perf_counter() - began)
         if isinstance(log, NoLog):
             if log.started_at is None:

@@ -113,7 +113,8 @@ def test_set_holdings_market_on_open(tmp_path: Path, shared_data: Callable[[str]
     risk = ALL_IN | {"order_pct": 99.75 * (1 - 32.32 / 100_000)}
     equity, fill = adjusted(tmp_path, shared_data("lean/equity/usa"), "aapl", "20131007", "20131012", risk=risk)
     ordered = fill.quantity + fill.leaves_quantity
-    assert (ordered, fill.leaves_quantity, fill.fee) == (6463, 9, Decimal("0.005") * fill.quantity)
+    assert (int(ordered), int(fill.leaves_quantity)) == (6463, 9)
+    assert fill.fee == Decimal("0.005") * fill.quantity
     assert (equity - 100_000) * float(ordered / fill.quantity) == pytest.approx(660.71, abs=0.01)
 
 

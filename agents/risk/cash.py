@@ -20,7 +20,7 @@ FULLY_INVESTED = 1.000001
 
 
 def divide(desk: Desk, entries: list[tuple[Holding, Missing]]) -> None:
-    """Give each purchase among simultaneous entries its share of the cash, in proportion to its notional."""
+    """Set each purchase's `max_cost`. Simultaneous purchases divide the cash in proportion to their notionals."""
     purchases = [(holding, entry) for holding, entry in entries if entry.terms.side > 0 and _is_paid(desk, holding)]
     if not purchases or is_loan_wanted(desk):
         return

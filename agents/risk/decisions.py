@@ -29,7 +29,8 @@ _NO_LEVEL = Trigger()
 
 def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[Reason, ExitKind | None]:
     """Return what has caused an exit, and its kind. A vote that did not cause it is left out."""
-    goal, trade = holding.goal, holding.trade
+    goal = holding.goal
+    trade = holding.trade
     ended_by, managed = (trade.ended_by, trade.managed) if trade else (None, None)
     is_partial = goal.side == -terms.side and goal.most and not ended_by
     if constraint := desk.constrained(holding, "close") or (ended_by == "long only" and "not shortable"):
@@ -133,7 +134,9 @@ def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation:
     if entry.proposal:
         return entry.proposal
     goal, trade, terms, name = holding.goal, holding.trade, entry.terms, holding.name
-    reason, vote, adds = _why_entry(desk, holding), votes.backing(desk, holding, terms.side), holding.reach(terms.side)
+    reason = _why_entry(desk, holding)
+    vote = votes.backing(desk, holding, terms.side)
+    adds = holding.reach(terms.side)
     if trade and trade.rolled and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
     elif trade and trade.managed and entry.leg.extra:
@@ -236,7 +239,7 @@ def approve_entry(
 
 
 def _in_quote_currency(desk: Desk, holding: Holding, cash: Decimal) -> Decimal:
-    """Return a share of the cash as an order states it. Rounding must not cost a lot, and a notional is above 0."""
+    """Convert a share of the cash to the quote currency. It is rounded up to keep the last lot, and is never 0."""
     return plain(max((cash / desk.rate(holding)).quantize(COST_STEP, ROUND_UP), COST_STEP))
 
 

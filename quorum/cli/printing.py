@@ -108,9 +108,10 @@ def _are_figures(cells: Sequence[object]) -> bool:
 
 
 def tell_kept(out: Path, written: Path, names: Collection[str] = ()) -> None:
-    """Say what has stayed in `out`: the earlier result, if the new one was `written` elsewhere, or else other files.
+    """Print what a command has left untouched in its output folder `out`.
 
-    Those are only named if the `names` of the result's own files are given.
+    If the new result was `written` to a subfolder, that is the earlier result. Otherwise it is the user's own files,
+    which are listed only if `names` says which files belong to the result.
     """
     from quorum.connectors.external_data import printable
     from quorum.storage.atomic_folder import other_files

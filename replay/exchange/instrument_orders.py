@@ -596,7 +596,7 @@ class Listing:
             return wanted
         if most < wanted and not order.has_waited:
             order.has_waited, held.waits = True, held.waits | {obstacle: held.waits.get(obstacle, 0) + 1}
-            held.first_at = {obstacle: moment.last_at, **held.first_at}
+            held.first_at = {obstacle: moment.last_at} | held.first_at
         return min(wanted, most)
 
     def _day_of(self, hit: Hit, moment: Moment) -> int:

@@ -246,7 +246,8 @@ class Host(Part):
         """
         may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
         stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)
-        records, now = [*queued, *map(record_of, stored)], self._clock()
+        records = [*queued, *map(record_of, stored)]
+        now = self._clock()
         entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
         if max(len(stored), len(queued)) == PAGE:
             self.inbox.wake.set()  # clock entries wait until no older inputs are left

@@ -115,9 +115,10 @@ class _Check:
     def add(self, record: Record) -> None:
         """Keep a record for the result, unless it is in the journal or has a reason not to be."""
         try:
-            event = record.event = decode(record.value or b"")
+            event = decode(record.value or b"")
         except RefusedError:
             return
+        record.event = event
         refusal = self._expected_refusal(record, event)
 
         # A repeat leads back to an older entry, and so says nothing about how far the partition was read.

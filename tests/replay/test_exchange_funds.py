@@ -13,7 +13,9 @@ from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import NO_CASH, OrderCanceled, OrderFilled
 from tests.replay.venue import Command, Row, bar, book_of, drive, frame_of, order, trade
 
-BOUGHT, SOLD = NAMES = "A/USD@sim", "B/USD@sim"
+BOUGHT = "A/USD@sim"
+SOLD = "B/USD@sim"
+NAMES = BOUGHT, SOLD
 BOOK = replace(book_of(tuple(Instrument(id=name, lot_size=Decimal(1)) for name in NAMES)), cash=Decimal(1_000))
 ROTATION: dict[int, list[Command]] = {
     2: [order("held", "buy", "10", instrument=SOLD)],

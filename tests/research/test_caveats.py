@@ -1,4 +1,4 @@
-"""A run has one list of caveats wherever it is shown, in the terms of whoever asked for it."""
+"""The terminal, Python and the pages show the same caveats, which name the user's own symbols and dates."""
 
 from __future__ import annotations
 

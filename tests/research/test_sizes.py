@@ -94,12 +94,15 @@ def cash_of(run: quorum.Run) -> float:
 
 def plain_loop(closes: Sequence[float], signal: Sequence[float]) -> float:
     """Return the final equity. docs/guides/frames.md shows this loop."""
-    cash, shares, last = float(CASH), 0.0, 0.0
+    cash = float(CASH)
+    shares = 0.0
+    last = 0.0
     for price, value in zip(closes, signal, strict=True):
         if value != last:
             wanted = value * (cash + shares * price) / price
             cash -= (wanted - shares) * price
-            shares, last = wanted, value
+            shares = wanted
+            last = value
     return cash + shares * closes[-1]
 
 
@@ -313,10 +316,12 @@ def test_random_weights_equal_a_loop_that_sells_first_and_cuts_all_purchases_ali
     prices = [[*zip(opens[:, k].tolist(), closes[:, k].tolist(), strict=True)] for k in range(4)]
     run = replayed(rebalancing(*weights.tolist()), *prices, lot=1e-6)
 
-    cash, shares = float(CASH), np.zeros(4)
+    cash = float(CASH)
+    shares = np.zeros(4)
     for wanted, close, price in zip(weights, closes, opens[1:], strict=False):
         change = wanted * (cash + shares @ close) / close - shares
-        sales, purchases = np.minimum(change, 0), np.maximum(change, 0)
+        sales = np.minimum(change, 0)
+        purchases = np.maximum(change, 0)
         cash -= sales @ price
         purchases *= min(1, cash / (purchases @ price))
         cash -= purchases @ price

@@ -25,7 +25,9 @@ from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
 from tests.simulation.hostile import frame_of
 
-A, B = IDS = "A/USD@x", "B/USD@x"
+A = "A/USD@x"
+B = "B/USD@x"
+IDS = A, B
 FALLING = [100, 100, 100, 90, 90, 90, 40.5, 40.5, 40.5]
 """The closes of a stock that moves only by its `ACTIONS`."""
 
@@ -119,10 +121,12 @@ def test_indicators_are_those_of_adjusted_prices_also_after_a_restart(ex_day: in
     closes = 100 + np.random.default_rng(1).normal(size=42).cumsum()
     adjusted = np.column_stack([closes, closes + 1, closes - 1, closes])
     real = np.vstack([adjusted[:ex_day] / 0.9, adjusted[ex_day:]])
-    book, parameters = daily_book("AB"), Parameters(SERIES)
+    book = daily_book("AB")
+    parameters = Parameters(SERIES)
 
     def last_values(prices: Any, actions: list[ActionTaken]) -> list[list[float]]:
-        playback, found = Playback(book, parameters), []
+        playback = Playback(book, parameters)
+        found = []
         market = frame_of([*days(*map(tuple, prices.tolist())), *days(*closes.tolist(), of=1)], IDS)
         for lo in range(0, len(market), 2):
             piece = market.cut(lo, lo + 2)

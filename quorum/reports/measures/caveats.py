@@ -25,6 +25,7 @@ from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_tex
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.web_search import web_searches
+from quorum.schemas.zones import utc_minute
 from quorum.strategies.library import FOLLOWERS, built_in_name
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
@@ -196,7 +197,7 @@ def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
         yield f"{watch.stop_waits}."
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
-            f"The strategy warmed up until {formats.moment(watch.answered_at)[:16]} UTC, for"
+            f"The strategy warmed up until {utc_minute(watch.answered_at)}, for"
             f" {(watch.answered_at - start) / (end - start):.0%} of the run. That time counts in all figures, buy and"
             " hold included; a later start leaves it out."
         )

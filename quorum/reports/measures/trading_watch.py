@@ -109,7 +109,9 @@ class Holdings:
         """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
         self.has_levels = False
         """Whether a trade had a stop, a take-profit, a limit or a trigger."""
-        self._size = self._size_after_exit = self._size_after_entry = Decimal(0)
+        self._size = Decimal(0)
+        self._size_after_exit = Decimal(0)
+        self._size_after_entry = Decimal(0)
 
     @property
     def is_far_short(self) -> bool:

@@ -214,7 +214,7 @@ _CONSEQUENCES = {
     ),
     "carry": "the prices are as they were traded, and no dividends were paid; import the corporate actions",
     "negative": "prices below zero were dropped, so neither the strategy nor a stop saw them",
-    "below": ("prices were below zero, where positions are valued and closed, but none is opened and no stop follows"),
+    "below": "prices were below zero, where positions are valued and closed, but none is opened and no stop follows",
     "below spot": "prices were below zero, at which positions are valued and closed; check the data",
     "stuck": (
         "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"

@@ -156,7 +156,9 @@ def read_results(
 
     For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
     """
-    tally, prices, facts = tally or Tally.read(run), prices or run.prices(), _as_stored(facts)
+    tally = tally or Tally.read(run)
+    prices = prices or run.prices()
+    facts = _as_stored(facts)
     book, watch, trading, priced = tally.book, tally.watch, tally.trading, priced_of(prices)
     first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
     if not isinstance(first, int):

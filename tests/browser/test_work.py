@@ -196,6 +196,18 @@ def test_runs_are_sorted_by_a_parameter_named_and_deleted(toy: Page) -> None:
     assert [each.name for each in Path("runs").iterdir()] == ["c"]
 
 
+def test_runs_are_unticked_before_they_are_deleted(toy: Page) -> None:
+    """Otherwise a refresh between two deletions asks for the chart of a run that is gone when the request arrives."""
+    assert quorum("replay", "toy.yaml", "--out=runs/a", "--no-report").code == 0
+    visit(toy, "books")
+    toy.get_by_label("Compare a", exact=True).check()
+    expect(card(toy, "Ticked runs")).to_be_visible()
+    toy.route("**/results/*", lambda _: None)  # the deletion is never answered
+    press(toy, "Delete 1…")
+    press(toy.get_by_role("dialog"), "Delete")
+    expect(toy.get_by_label("Compare a", exact=True)).not_to_be_checked()
+
+
 def test_deleting_a_run_names_the_files_that_stay(toy: Page) -> None:
     assert quorum("replay", "toy.yaml", "--out=runs/a", "--no-report").code == 0
     Path("runs/a/log/notes.txt").touch()

@@ -4,9 +4,10 @@
 import { apiUrl, bookName, folderName, send } from "../lib/api.js";
 import { announce, h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { current, refresh, url } from "../lib/route.js";
+import { adjust, current, refresh, url } from "../lib/route.js";
 import { alarm, button, caption, field, name, prose } from "./basics.js";
 import { canKeep, checkServer } from "./frame.js";
+import { runsIn } from "./overlay.js";
 
 /** The server deletes no incomplete run, since it may still be running. A study has no `summary`. */
 const isFinished = ({ summary }) => summary !== null;
@@ -53,6 +54,10 @@ function confirmDeleting(results) {
   const left = [...results];
   const remaining = [];
   async function remove() {
+    // Ticked runs are charted, and a refresh must not ask for one that is just being deleted.
+    const ticked = runsIn(current()).filter((id) => !results.some((each) => each.id === id));
+    await adjust({ runs: ticked.join() });
+
     for (; left.length; left.shift()) {
       const { id, kept } = await send("DELETE", apiUrl(pathOf(left[0].id), { written_at: left[0].written_at }));
       if (kept.length) remaining.push(`${folderName(id)}: ${kept.join(", ")}`);

@@ -61,9 +61,7 @@ MANAGED = {
     "exits": {
         "trail_atr": 1.0,
         "break_even_atr": 0.5,
-        "add_every_atr": 0.3,
         "max_hold_min": 3,
-        "take_profits": [{"at_atr": 0.5, "close_pct": 50}],
     },
 }
 KINDS: dict[str, tuple[Code, dict[str, Any]]] = {
@@ -77,7 +75,7 @@ KINDS: dict[str, tuple[Code, dict[str, Any]]] = {
     "stop entry, stop and target": (rule(trigger="price + near", stop_pct="0.15", target_pct="0.2"), {}),
     "stop entry with a limit, stop": (rule(trigger="price + near", limit="price + near + side / 50", **STOP), {}),
     **{
-        f"style {style}, stop": (rule(**STOP), {"execution": {"style": style, "steps": 2, "then": "cross"}})
+        f"style {style}, stop": (rule(**STOP), {"execution": {"style": style, "lifetime_s": 120}})
         for style in ("limit", "post_only")
     },
     "managed exits": (rule(**STOP), MANAGED),

@@ -19,7 +19,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import Denial
 from quorum.agents.common.sizing import SIDE_OF, fill_timeout_s
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions, authors, progress
+from quorum.agents.goals import auctions, authors, progress, styles
 from quorum.agents.goals.adoption import adopt
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
@@ -92,8 +92,8 @@ def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str
         return f"{event.instrument} is {f'set to `{setting}`' if instrument.kept_flat else 'delisted'}"
     if holding.reach(SIDE_OF[event.target]):
         return f"the book is already {event.target}, or has such an entry, and cannot add; request `flat` first"
-    if not event.stop_price and not desk.book.strategy.stop_atr:
-        return "a manual position needs a stop; give a stop price, or set `strategy.stop_atr`"
+    if not event.stop_price and not desk.book.sets_stop:
+        return "a manual position needs a stop; give a stop price, or set `exits.stop_pct`"
     if missing > 0 and desk.uses_atr:
         return f"the book's stop and target depend on the ATR, which needs {missing} more bars; try again then"
     for name, level in (("limit", event.limit_price), ("stop", event.stop_price), ("target", event.target_price)):
@@ -134,11 +134,11 @@ def _adopt(desk: Desk, holding: Holding, event: TradeRequested) -> None:
         equity,
         "operator",
     )
-    lasts_s, execution = fill_timeout_s(desk.limits, desk.bar_s), desk.book.execution
+    lasts_s = fill_timeout_s(desk.limits, desk.bar_s)
     if event.limit_price:
         lasts_s = max(lasts_s, desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s))
-    elif execution.rests:
-        lasts_s += execution.steps * (execution.interval_s or desk.bar_s)
+    elif desk.book.execution.rests:
+        lasts_s += styles.lifetime_s(desk)
     for sized in holding.goal.entries:
         sized.at_most, holding.goal.lapses_at = event.max_quantity, holding.clock.after(desk.now, lasts_s * NS_PER_S)
 

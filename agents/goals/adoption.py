@@ -105,8 +105,6 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
         _rest(desk, holding, resting, old)
     if holding.trade and holding.trade.rolled and holding.goal.most:  # to keep it, the roll must still enter
         holding.goal.now = holding.goal.now or old.now
-    if holding.trade and holding.trade.managed and holding.goal.most < old.most:
-        holding.trade.managed.exit_kind = None
     size_entries(desk, holding, equity)
     desk.touch(holding)
 
@@ -182,7 +180,6 @@ def _hold_fraction(desk: Desk, holding: Holding, leg: Leg, old: Goal, equity: De
 
     if old.now and is_repeated and size < wanted + SAME:
         goal.now = old.now
-        goal.most = min(goal.most, old.most) if holding.trade and holding.trade.managed else goal.most
     elif quantity and wanted < size + least_change:
         goal.most = quantity if wanted > size - least_change else reduced_to(holding, wanted)
         goal.now = SizedLeg(goal.side, wanted, quantity=goal.most, is_firm=True)
@@ -227,8 +224,6 @@ def _keep_entering(holding: Holding, before: SizedLeg | None) -> None:
     is_repeated = leg and before and not leg.is_firm and (leg.key, leg.levels) == (before.key, before.levels)
     if is_repeated and any(x.terms.role == "entry" and not x.is_canceling for x in holding.orders.working.values()):
         holding.goal.now = before
-    elif leg and before and is_repeated:  # or it would never get to cross the spread
-        leg.schedule = before.schedule
 
 
 def rescale(holding: Holding, stated: Statement, scale: float) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from operator import attrgetter
 
 from quorum.agents.common.levels import MIN_DISTANCE, on_side
 from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
@@ -62,7 +63,7 @@ def _own_stop(
         stop = Trigger(level_on_tick(exact(levels.stop), tick, -side))
     if settings.stop_atr:
         stop = _nearer(leg, stop, Trigger(None, atr_distance(holding, settings.stop_atr, tick)))
-    for percent in levels.stop_pct, levels.trail_pct:
+    for percent in levels.stop_pct, levels.trail_pct, desk.book.exits.stop_pct:
         if percent:
             stop = _nearer(leg, stop, _in_percent(percent, price, tick))
     # A vote's stop that the price has passed counts only if there is no other. Risk then rejects the entry.
@@ -82,8 +83,18 @@ def _own_take_profit(
         return None
     if voted and on_side(voted, float(leg.price), leg.side):
         return Trigger(level_on_tick(exact(voted), tick, leg.side))
-    atrs = desk.book.strategy.target_atr
-    return Trigger(None, atr_distance(holding, atrs, tick)) if atrs else None
+    return _books_take_profit(desk, holding, leg, tick)
+
+
+def _books_take_profit(desk: Desk, holding: Holding, leg: SizedLeg, tick: Decimal | None) -> Trigger | None:
+    """Return the nearer of the take-profits that the book's settings give."""
+    levels = []
+    if atrs := desk.book.strategy.target_atr:
+        levels.append(Trigger(None, atr_distance(holding, atrs, tick)))
+    percent = desk.book.exits.take_profit_pct
+    if percent and (leg.side > 0 or percent < 100):  # noqa: PLR2004 - no price falls by 100 %
+        levels.append(_in_percent(percent, leg.price, tick))
+    return min(levels, key=attrgetter("distance"), default=None)
 
 
 def atr_distance(holding: Holding, atrs: float, tick: Decimal | None) -> Decimal:

@@ -18,12 +18,12 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from quorum.agents.common.calendar import Clock
-from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
+from quorum.agents.common.money import ZERO, exact, level_on_tick, to_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.trading import ExitMemory, Managed
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
-from quorum.schemas.book.exits import EXITS, ExitSettings, TakeProfit
+from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.events.execution import ExitKind
 
 ANY_PRICE = Decimal("-Infinity")
@@ -37,7 +37,6 @@ class OpenPosition(NamedTuple):
 
     position: Managed
     instrument: Instrument
-    quantity: Decimal
     price: Decimal
     """The last close, or with `follow: ticks` the last price. Like `break_even`, it is negative for a short."""
     break_even: Decimal
@@ -74,18 +73,6 @@ class OpenPosition(NamedTuple):
         step = self.atrs(self.settings.min_step_atr)
         return step if self.position.atr else max(step, abs(self.position.first_price) * UNMEASURED_STEP)
 
-    def part(self, quantity: Decimal) -> Decimal:
-        """Return how much of `quantity` a partial exit can close, in whole lots.
-
-        The rest of the position must stay above the venue's minimum order size, so that its stop can still trade.
-        Return 0 if the part itself would be below that minimum.
-        """
-        lot, least = self.instrument.lot_size, self.instrument.min_notional / self.instrument.multiplier
-        price = abs(self.price)
-        rest = max(lot, least / min(price, abs(self.stop) or price))
-        part = floor_to_step(max(min(quantity, self.quantity - rest), ZERO), lot)
-        return part if part * price >= least else ZERO
-
 
 class Tighten(NamedTuple):
     """An exit rule's request to move the stop once a price is reached. It is ignored if the stop is already tighter."""
@@ -93,28 +80,6 @@ class Tighten(NamedTuple):
     at_or_above: Decimal
     stop: Decimal
     kind: ExitKind = "trailing_stop"
-
-
-class Reduce(NamedTuple):
-    """An exit rule's request to reduce the position to the quantity `keep`. After that, the position is never added to.
-
-    The request waits while the part to close, or the rest, would be too small to trade.
-    """
-
-    at_or_above: Decimal
-    keep: Decimal
-    """The quantity that remains; 0 closes all. Derive it from `position.largest`, so that a repeat closes no more."""
-    reason: str
-    profit_atr: float = 0.0
-    """The level of `take_profits` to mark as done, in ATRs, even if its part is too small. Other exits have none."""
-
-
-class Add(NamedTuple):
-    """An exit rule's request to enlarge the position by a fraction of its first entry, once a price is reached."""
-
-    at_or_above: Decimal
-    fraction: Decimal
-    reason: str
 
 
 class Close(NamedTuple):
@@ -130,7 +95,7 @@ class Close(NamedTuple):
     kind: ExitKind = "early_exit"
 
 
-Move = Tighten | Reduce | Add | Close
+Move = Tighten | Close
 
 
 def trail_by_atr(current: OpenPosition, atrs: float) -> Iterator[Move]:
@@ -161,26 +126,3 @@ def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
     """Yield a request to close the position once it has been open for `minutes` of trading time."""
     due = current.clock.after(current.position.opened_at, minutes * NS_PER_MIN)
     yield Close(NO_PRICE, f"the position has been open for {minutes} minutes", due, "time_exit")
-
-
-def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
-    """Scale out of a position at each configured gain.
-
-    If the price jumps over several levels, their parts close together.
-    """
-    position, percent = current.position, ZERO
-
-    def take(atrs: float, quantity: Decimal) -> Reduce:
-        reason = f"the position has gained {atrs:g} ATRs"
-        return Reduce(current.after_gain(atrs), current.quantity - quantity, reason, atrs)
-
-    for level in levels:
-        if level.at_atr > position.taken_atr:
-            percent += exact(level.close_pct)
-            yield take(level.at_atr, current.part(position.largest * percent / 100))
-
-
-def add_on_gain(current: OpenPosition, gain: float) -> Iterator[Move]:
-    """Add to a winning position (pyramid) each time that the price has gained another `gain` average true ranges."""
-    trigger = current.position.added_at + current.atrs(gain) if current.position.atr else NO_PRICE
-    yield Add(trigger, exact(current.settings.add_pct) / 100, "the price has moved in its favor")

@@ -13,7 +13,7 @@ from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions, missed
+from quorum.agents.goals import auctions, missed, styles
 from quorum.agents.goals.adoption import size_trims, state_levels
 from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
@@ -98,25 +98,7 @@ def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") 
         return
     if leg is goal.now:
         leg.quantity, leg.is_firm = min(leg.quantity, holding.held(leg.side)), True
-    if not leg.extra:
-        goal.adds = [each for each in goal.adds if each.side != leg.side or each.size < leg.size]
-    if holding.trade and holding.trade.managed:
-        desk.touch(holding)
-
-
-def decline_leg(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
-    """Drop an entry that a person did not confirm. If it was an automatic add to a winner, make no more such adds."""
-    if leg.extra and holding.trade and holding.trade.managed:
-        holding.trade.managed.may_add = False
-    drop_leg(desk, holding, leg)
-
-
-def is_tried_once(holding: Holding, leg: SizedLeg) -> bool:
-    """Return whether an entry is dropped, and not retried, if it fails.
-
-    That holds for manual trades and adds to a winner.
-    """
-    return bool(leg.extra or holding.goal.request)
+    goal.adds = [each for each in goal.adds if each.side != leg.side or each.size < leg.size]
 
 
 def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
@@ -168,18 +150,32 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
         held = holding.held(leg.side)
         if reason in CUT_SHORT and trade and held and (leg.is_firm or not entry.has_filled):
             settle_for(holding, leg, min(leg.quantity, held))
-            trade.size = leg.size if leg is goal.now and not leg.extra else max(trade.size, leg.size)
+            trade.size = leg.size if leg is goal.now else max(trade.size, leg.size)
             goal.adds = [each for each in goal.adds if each is not leg]
         elif has_passed and leg is goal.now and not holding.reach(leg.side):
             drop_leg(desk, holding, leg, "passed")
-        elif reason.startswith(DECLINED) and not entry.is_canceling:
+        elif (reason.startswith(DECLINED) and not entry.is_canceling) or goal.request:
             drop_leg(desk, holding, leg)
-        elif leg.schedule and not entry.is_canceling:
-            continue
-        elif is_tried_once(holding, leg):
-            drop_leg(desk, holding, leg)
+        elif styles.applies_to(desk, holding, leg) and not entry.is_canceling:
+            _follow_limit_entry(holding, leg, entry)
         elif leg.quantity > held and (leg is goal.now or desk.constrained(holding, "stop", "close")):
-            leg.is_firm, leg.schedule, goal.sized_at = bool(trade and trade.rolled), None, 0
+            _retry(holding, leg)
+
+
+def _follow_limit_entry(holding: Holding, leg: SizedLeg, entry: Order) -> None:
+    """Settle for what a limit order under `execution.style` has filled. If that is nothing, try with the next bar."""
+    held = holding.held(leg.side)
+    if entry.has_filled and held:
+        settle_for(holding, leg, min(leg.quantity, held))
+    else:
+        leg.waits_for_bar = holding.market.closed_until + 1
+        _retry(holding, leg)
+
+
+def _retry(holding: Holding, leg: SizedLeg) -> None:
+    """Have the rest of an entry sized again before its next order. A futures roll keeps its quantity."""
+    leg.is_firm = bool(holding.trade and holding.trade.rolled)
+    holding.goal.sized_at = 0
 
 
 def size_again(holding: Holding) -> None:
@@ -188,7 +184,8 @@ def size_again(holding: Holding) -> None:
     goal.sized_at = 0
     for leg in (goal.now, *goal.adds):
         if leg and leg.quantity > holding.held(leg.side):
-            leg.is_firm, leg.schedule = False, None
+            leg.is_firm = False
+            leg.waits_for_bar = 0
 
 
 def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
@@ -263,8 +260,6 @@ def _closed(desk: Desk, holding: Holding, side: int) -> None:
     if holding.trade and holding.trade.ended_by not in (None, "target"):
         holding.lead.signal.spent_side = side  # a vote from before the last fill is no new signal
     holding.trade = None
-    if goal.now and goal.now.side == side:
-        goal.now.extra, goal.now.at_most = 0.0, None
     goal.adds, goal.reached = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size), []
     if goal.side == side and (goal.request or not (goal.now or goal.adds)):
         give_up(desk, holding, side, "closed")
@@ -318,8 +313,6 @@ def _increased(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, before
         trade.entry_offset, trade.rolled, trade.size = trade.rolled[1] - fill.price, None, 0.0
     else:
         _added(trade, fill, lot, legs[0] if legs else None, float(before / held))
-    if managed := trade.managed:
-        managed.largest, managed.opening = max(managed.largest, held), managed.opening if trade.adds else held
     if legs and goal.side == side and not trade.ended_by:
         _reach_legs(holding, trade, legs, before)
         before = legs[-1].quantity
@@ -335,15 +328,16 @@ def _opened(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, leg: Size
     levels = leg and (goal.levels if leg is goal.now else leg.levels)
     trade.trail_pct = (levels and levels.trail_pct) or 0.0
     if desk.exits:
-        first, atr = side * fill.price, measured_atr(desk, holding)
-        trade.managed = Managed(side=side, opened_at=trade.opened_at, first_price=first, added_at=first, atr=atr)
+        atr = measured_atr(desk, holding)
+        trade.managed = Managed(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
         if not atr:
-            text = "the ATR is not measured yet; any exits and adds that count in ATRs wait for it"
+            text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
             desk.alert("info", f"{holding.name}: {text}", holding.name)
-    if stop and (trade.trail_pct or desk.uses_atr or desk.has_voters):
+    if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
         tick, atrs = holding.instrument.at(desk.now).tick_size, desk.book.strategy.stop_atr
         distances = [atr_distance(holding, atrs, tick)] if atrs else []
-        distances += [distance_of(fill.price, exact(trade.trail_pct), tick)] if trade.trail_pct else []
+        percents = trade.trail_pct, desk.book.exits.stop_pct
+        distances += [distance_of(fill.price, exact(percent), tick) for percent in percents if percent]
         if (vote := backing(desk, holding, side)) and (voted := on_side(vote.stop_price, float(fill.price), -side)):
             distances.append(abs(fill.price - exact(voted)))
         if distances:
@@ -354,8 +348,6 @@ def _opened(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, leg: Size
 def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
     if lot.held == fill.quantity and not (leg and leg.has_filled):
         trade.adds += 1
-        if trade.managed and (leg is None or leg.extra):  # a fill that outruns its cancel has no leg any more
-            trade.managed.adds += 1
     stop = lot.stop.price if lot.stop and lot.held == fill.quantity else None
     if stop and not trade.stop:  # it would end the whole position, so it protects all of it, and later adds too
         trade.stop = trade.stated_stop = stop
@@ -369,7 +361,7 @@ def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: De
     """Count an increase towards the legs above the earlier position, and drop the resting ones that it completes."""
     goal, held = holding.goal, holding.held(trade.side)
     for leg in legs:
-        if not (leg.has_filled or leg.extra) and leg.size > trade.size:
+        if not leg.has_filled and leg.size > trade.size:
             added = 1.0 - trade.size / leg.size
             trade.vote_factor += added * (leg.vote_factor - trade.vote_factor)
         leg.has_filled = True

@@ -112,8 +112,6 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
     for leg in filter(None, (goal.now, *goal.adds, *goal.reached, *goal.trims)):
         leg.quantity, leg.price, leg.levels = quantity(leg.quantity), price(leg.price), levels(leg.levels)
         leg.at_most = leg.at_most and quantity(leg.at_most)
-        if leg.schedule:
-            leg.schedule.price, leg.schedule.position = price(leg.schedule.price), quantity(leg.schedule.position)
         leg.is_firm &= bool(leg.quantity)  # less than a lot is left, which risk must say
         leg.limit, leg.trigger = leg.limit and price(leg.limit), leg.trigger and price(leg.trigger)
     if trade:
@@ -124,13 +122,11 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
         trade.stops = {entry: price(stop) for entry, stop in trade.stops.items()}
         trade.rolled = trade.rolled and (quantity(trade.rolled[0]), price(trade.rolled[1]))
         if trade.managed:
-            _restate_managed(trade.managed, lambda signed: trade.side * price(trade.side * signed), quantity)
+            _restate_managed(trade.managed, lambda signed: trade.side * price(trade.side * signed))
     size_trims(holding)
 
 
-def _restate_managed(managed: Managed, price: Restate, quantity: Restate) -> None:
-    managed.first_price, managed.added_at = price(managed.first_price), price(managed.added_at)
-    managed.opening, managed.largest = quantity(managed.opening), quantity(managed.largest)
+def _restate_managed(managed: Managed, price: Restate) -> None:
+    managed.first_price = price(managed.first_price)
     for memory in managed.memories.values():
         memory.prices = {name: price(each) if each.is_finite() else each for name, each in memory.prices.items()}
-        memory.quantities = {name: quantity(each) for name, each in memory.quantities.items()}

@@ -100,7 +100,7 @@ def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None
         set_own_levels(desk, holding, leg, price)
         rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
         if not leg.is_firm:
-            if leg is goal.now and goal.unit == "fraction" and not leg.extra:  # prices may have moved while it waited
+            if leg is goal.now and goal.unit == "fraction":  # prices may have moved while it waited
                 size = present_size(desk, holding, equity)
             found = _quantity(desk, holding, leg, size, quantity, price, equity)
             if isinstance(found, Decimal):
@@ -129,7 +129,7 @@ def _quantity(
         return _too_few_bars(holding, desk.book.features.atr)
     if holding.goal.unit == "weight":
         return max(quantity, whole_lots(holding, exact(leg.size) * equity / unit))
-    if (stated := holding.goal.full_quantity) and not leg.extra:
+    if stated := holding.goal.full_quantity:
         return max(quantity, _within_stated_size(desk, holding, leg, exact(leg.size) * stated, unit, equity))
     return _increased(desk, holding, leg, size, quantity, unit, equity)
 
@@ -138,7 +138,7 @@ def _increased(
     desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, unit: Decimal, equity: Decimal
 ) -> Decimal | Denial:
     """Return a position of this size and quantity with the part of a full position that it lacks to reach a leg."""
-    part = leg.extra or max(leg.size - size, 0.0)
+    part = max(leg.size - size, 0.0)
     leg.clamps = ()
     leg.vote_factor = 1.0
     full = desk.limits.order_quantity or _full_position(desk, holding, leg, unit, equity)
@@ -215,7 +215,7 @@ def _by_kelly(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity
     limits, totals, lot = desk.limits, desk.memory.totals, holding.instrument.lot_size * unit
     asked = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
     smallest = max(holding.instrument.min_notional * desk.rate(holding), lot / 2) + lot
-    for _, _, factor in _scalings(desk, holding, leg.side, leg.extra or leg.size):
+    for _, _, factor in _scalings(desk, holding, leg.side, leg.size):
         smallest /= exact(factor or 1.0)
     if asked < (probe := max(most * PROBE, smallest)) < most:
         leg.clamps = (

@@ -49,7 +49,7 @@ def record_end(desk: Desk, holding: Holding, id: str, reason: str) -> Order | No
     if len(orders.ended) > MAX_ENDED:
         del orders.ended[next(iter(orders.ended))]
     is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
-    is_priced_again = order.is_post_only and not order.terms.limit  # in the next interval of its schedule
+    is_priced_again = order.is_post_only and not order.terms.limit  # with the next bar
     is_complete = reason == NO_CASH and holding.held(order.terms.side)  # its rest is not retried
     if not (is_asked_for or is_priced_again or is_complete) and is_needed(holding, order):
         kind: Refused = "move" if holding.orders.has_sibling(order) else order.terms.role

@@ -14,7 +14,6 @@ from quorum.agents.common.rejections import DAY_IS_ENDING, VETOED
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.levels import protection_of
-from quorum.agents.goals.progress import drop_leg
 from quorum.agents.orders.requests import cancel
 from quorum.agents.state.trading import Missing, Order, Refused, Terms
 
@@ -205,8 +204,6 @@ def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
         return False
     if votes.allows_entry(desk, holding, entry.leg.side):
         return True
-    if entry.leg.extra:
-        drop_leg(desk, holding, entry.leg)
-    elif desk.book.strategy.mode == "advisory":
+    if desk.book.strategy.mode == "advisory":
         desk.wake(holding.lead.signal.vote_ends_at, holding)
     return False

@@ -52,8 +52,7 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         is_post_only=request.post_only,
         held_until=request.place_from if request.auction else 0,
     )
-    if not entry.leg.extra:
-        auctions.point_out_missed_close(desk, holding, request)
+    auctions.point_out_missed_close(desk, holding, request)
     desk.open_entries[request.id] = None
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
     lot = holding.orders.lots[request.id] = Lot(

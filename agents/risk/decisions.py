@@ -13,7 +13,7 @@ from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, styles, votes
-from quorum.agents.goals.progress import drop_leg, is_tried_once
+from quorum.agents.goals.progress import drop_leg
 from quorum.agents.memory import trades
 from quorum.agents.risk.checks import collar_price, failures
 from quorum.agents.state.trading import Missing, Reason, Terms, Trigger, Wait
@@ -37,7 +37,7 @@ def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[Reason, ExitK
         return Reason(f"the position must be closed: {constraint}"), None
     if terms.limit:
         return goal.reason, "limit_exit"
-    if managed and managed.exit_kind and (is_partial or ended_by == "exit"):
+    if managed and managed.exit_kind and ended_by == "exit":
         return Reason(managed.reason), managed.exit_kind
     if ended_by == "time limit":
         return Reason("its time is up"), "time_exit"
@@ -49,6 +49,8 @@ def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[Reason, ExitK
     reason = goal.reason
     if trade and trade.left_for and not (is_partial or goal.request):
         reason = trade.left_for
+    elif not goal.side and holding.ending.side == -terms.side and holding.ending.at >= reason.given_at:
+        reason = Reason("its entry has filled after the signal ended")
     if not reason.text:
         reason = Reason("a smaller position is wanted" if is_partial else "no target wants the position")
     return reason, kind if is_partial else None
@@ -139,8 +141,6 @@ def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation:
     adds = holding.reach(terms.side)
     if trade and trade.rolled and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
-    elif trade and trade.managed and entry.leg.extra:
-        reason = trade.managed.reason
     proposal = desk.emit(
         TradeProposed,
         name,
@@ -178,8 +178,8 @@ def approve_entry(
     """Log the approval of an entry of this quantity.
 
     `max_notional` caps the position's value at the fill price, in the book's currency. The order stays open for as long
-    as it is wanted. Only a market order that a price collar has turned into a limit order expires, to be retried at a
-    newer price.
+    as it is wanted. Only a market order that a price collar or `execution.style` has turned into a limit order
+    expires, to be retried at a newer price.
     """
     proposal, terms, now = propose(desk, holding, entry), entry.terms, desk.now
     stop, profit = entry.stop or _NO_LEVEL, entry.take_profit or _NO_LEVEL
@@ -191,11 +191,8 @@ def approve_entry(
         expires_at = holding.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
     if max_notional.is_infinite() and (account := desk.book.accounts.get(venue_of(holding.name))):
         max_notional = account.max_position_notional  # executors derive the highest price of a purchase from it
-    if desk.book.execution.rests and entry.leg is holding.goal.now:
-        schedule = styles.note_order(desk, holding, entry, quantity, max_notional)
-        max_notional = min(max_notional, schedule.max_notional)
-        if entry.limit:  # so that it does not outlast a desk that has crashed
-            expires_at = styles.start_of(desk, holding, schedule, desk.book.execution.steps)
+    if entry.limit:  # the venue ends it, so that it does not outlast a desk that has crashed
+        expires_at = holding.clock.after(now, styles.lifetime_s(desk) * NS_PER_S)
     expires_at = before_close(min(expires_at, holding.goal.lapses_at), closes_at)
     if holding.index in desk.rates.foreign:  # the venue bounds the fill in its own currency
         max_notional /= desk.rate(holding)
@@ -222,7 +219,7 @@ def approve_entry(
         target_distance=profit.distance,
         target_pct=profit.percent,
         limit_price=terms.limit or entry.limit,
-        style=desk.book.execution.style if entry.leg.schedule else "",
+        style=desk.book.execution.style if entry.limit else "",
         routes=entry.routes,
         request=holding.goal.request,
         trigger_price=terms.trigger,
@@ -250,7 +247,7 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
     """
     goal, side, when = holding.goal, entry.terms.side, proposed_again(denial.reason)
     logs_from = earlier.reasons.get(denial.reason, 0) if earlier and earlier.cause == goal.cause else 0
-    is_final = is_tried_once(holding, entry.leg) and when is not When.EXIT
+    is_final = goal.request and when is not When.EXIT  # a manual trade is tried once
     if holding.market.bars >= logs_from or entry.proposal or is_final:
         logs_from = holding.market.bars + retry_bars(desk.bar_s)
         log_rejected_entry(desk, holding, entry, denial)
@@ -259,8 +256,6 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
     if is_final or (when is When.NEW_SIGNAL and opens):
         drop_leg(desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "target_price") else "refused")
         return
-    if entry.leg.schedule:  # it must not cross the spread much later, at its old size
-        styles.begin_again(holding, entry.leg)
     wait = holding.wait = holding.wait or Wait(goal.cause)
     wait.reasons[denial.reason] = logs_from
     if when is When.EXIT:

@@ -11,6 +11,7 @@ from quorum.agents.common.money import UNLIMITED, ZERO, figure, floor_to_step, l
 from quorum.agents.common.rejections import WAITING_FOR_EXITS, Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import styles
+from quorum.agents.goals.following import watch_next_close
 from quorum.agents.goals.progress import settle_for
 from quorum.agents.goals.sizer import is_too_small, size_entries
 from quorum.agents.memory import recall
@@ -101,9 +102,11 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
             continue
         is_second_signal = side != first_side and desk.keeps_trades and _is_new_signal(holding, entry)
         denial = recall.judge(desk, holding, side, passed) if is_second_signal else None
+        entry.limit = styles.limit_price(desk, holding, entry.leg)
         if is_too_small(holding, entry.quantity, entry.leg.price) and holding.reach(side):
             _leave_out(desk, holding, entry)
-        elif desk.book.execution.rests and entry.leg is holding.goal.now and not styles.price(desk, holding, entry):
+        elif holding.market.closed_until < entry.leg.waits_for_bar:
+            watch_next_close(holding)
             refused_sides.append(side)
         elif denial := denial or checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, passed):
             decisions.reject(desk, holding, entry, denial, earlier)
@@ -116,7 +119,7 @@ def _leave_out(desk: Desk, holding: Holding, entry: Missing) -> None:
     """Settle for what is held, because the rest is too small to trade. If that was a whole add, say so."""
     leg = entry.leg
     is_many_lots = holding.held(leg.side) >= MANY_LOTS * holding.instrument.lot_size
-    is_rounding = leg is holding.goal.now and not (leg.extra or entry.quantity) and is_many_lots
+    is_rounding = leg is holding.goal.now and not entry.quantity and is_many_lots
     if holding.goal.unit == "fraction" and not (leg.is_firm or leg.has_filled or is_rounding):
         name = "min_notional" if entry.quantity else "lot_size"
         least, notional = plain(getattr(holding.instrument, name)), entry.quantity * desk.unit(holding, leg.price)
@@ -128,7 +131,7 @@ def _leave_out(desk: Desk, holding: Holding, entry: Missing) -> None:
 
 def _is_new_signal(holding: Holding, entry: Missing) -> bool:
     """Return whether closed trades have a say. They have none in adds, rolls, and a person's trades."""
-    goes_on = holding.reach(entry.leg.side) or entry.leg.schedule or (holding.trade and holding.trade.rolled)
+    goes_on = holding.reach(entry.leg.side) or (holding.trade and holding.trade.rolled)
     return not (goes_on or holding.goal.request)
 
 
@@ -239,7 +242,7 @@ def _approve(room: Room, request: Request, cut: Cut, shares: dict[Limit, Asks]) 
         )
         if limit in shares:
             shares[limit][holding.name, entry.leg.side] -= notional
-    if cut.is_final and (entry.leg.is_firm or not entry.leg.schedule):
+    if cut.is_final:
         settle_for(holding, entry.leg, entry.leg.quantity - entry.quantity + cut.quantity)
     return decisions.approve_entry(room.desk, holding, entry, cut.quantity, cut.max_notional, cut.clamps, passed)
 

@@ -15,7 +15,7 @@ from quorum.agents.common.rejections import VETOED, Denial, Reason
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
-from quorum.agents.goals.progress import decline_leg
+from quorum.agents.goals.progress import drop_leg
 from quorum.agents.goals.sizer import is_too_small, kept
 from quorum.agents.memory import trades
 from quorum.agents.risk import decisions
@@ -43,7 +43,7 @@ def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Deni
     if consent := _find(permits.confirmations, entry):  # after the caps, or one that halves would do so twice
         cut.quantity = min(cut.quantity, consent.quantity)
         permits.confirmations.remove(consent)
-    elif not entry.leg.schedule and needs_person(desk, holding, entry.leg.side, cut):
+    elif needs_person(desk, holding, entry.leg.side, cut):
         if holding.goal.request and (smaller := _without_person(desk, holding, entry.leg.side, cut)):
             return smaller
         proposal = decisions.propose(desk, holding, entry)
@@ -263,7 +263,7 @@ def refuse(desk: Desk, holding: Holding, permit: Permit, denial: Denial) -> None
     legs = [leg for leg in holding.goal.entries if leg.key == permit.leg and permit in holding.permits.confirmations]
     _end(desk, holding, permit, denial)
     for leg in legs:
-        decline_leg(desk, holding, leg)
+        drop_leg(desk, holding, leg)
 
 
 def end_all(desk: Desk, holding: Holding, reason: Reason) -> None:

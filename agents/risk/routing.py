@@ -27,7 +27,7 @@ def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]
         return []
     is_entering = any(order.terms.role == "entry" for order in holding.orders.working.values())
     is_asked = holding.permits.confirmations or holding.permits.checks
-    if is_entering or is_asked or entry.leg.schedule or holding.held(holding.goal.side):
+    if is_entering or is_asked or holding.held(holding.goal.side):
         return entries
     routes = {each: _route(desk, each, holding.goal, entry) for each in holding.listings}
     able = [each for each in holding.listings if not routes[each].excluded]

@@ -279,21 +279,6 @@ class Signal(Struct):
     """Whether an alert has said that a resting leg's stop begins only with its fill."""
 
 
-class Schedule(Struct):
-    """The progress of an entry that is worked as a timed series of limit orders, under `execution.style`."""
-
-    began_at: int
-    price: Decimal
-    """The market's, at that time."""
-    max_notional: Decimal
-    """That of its first order. No later one gets more."""
-    position: Decimal
-    """What its first order would have reached. The rest of a rebalance gets a schedule of its own."""
-    step: int = 0
-    """The interval in which its last order was sent."""
-    has_crossed: bool = False
-
-
 LegKey = tuple[int, float, Decimal | None, Decimal | None]
 Author = Literal["strategy", "vote", "operator"]
 
@@ -319,11 +304,10 @@ class SizedLeg(Struct):
     clamps: tuple[Clamp, ...] = ()
     """How the sizer has arrived at less than a full position."""
     at_most: Decimal | None = None
-    """A bound on `quantity`, from an operator or from the book's `exits`."""
-    extra: float = 0.0
-    """For an add by the book's `exits`: its part of a full position. The strategy's `size` does not count it."""
+    """An operator's bound on `quantity`."""
     has_filled: bool = False
-    schedule: Schedule | None = None
+    waits_for_bar: int = 0
+    """After its order under `execution.style` has ended unfilled: the earliest end of the bar that it awaits, in s."""
     vote_factor: float = 1.0
     """By how much the vote has scaled this leg's increase."""
 
@@ -405,11 +389,10 @@ own stop or take-profit. `manual`: an operator has traded the instrument."""
 class ExitMemory(Struct):
     """The named values that one exit rule stores about a position.
 
-    Splits and rolls adjust its prices and quantities.
+    Splits and rolls adjust its prices.
     """
 
     prices: dict[str, Decimal] = {}
-    quantities: dict[str, Decimal] = {}
     numbers: dict[str, bool | int | float | Decimal] = {}
 
 
@@ -422,24 +405,13 @@ class Managed(Struct, kw_only=True):
     side: int
     opened_at: int
     first_price: Decimal
-    added_at: Decimal
-    """Price of the last attempt to add, or of the first fill."""
     atr: Decimal
     """0 until it is measured. Moves that count in ATRs wait for that."""
-    opening: Decimal = ZERO
-    """Its quantity before the first add."""
-    largest: Decimal = ZERO
-    """Its largest quantity so far."""
-    taken_atr: float = 0.0
-    """Gain up to which profits have been taken."""
-    adds: int = 0
-    may_add: bool = True
     memories: dict[str, ExitMemory] = {}
     """By the exit's setting."""
     exit_kind: ExitKind | None = None
-    """Of the last reduction that an exit has asked for, until there is a new target."""
+    """Set once an exit has closed the position. So is `reason`."""
     reason: str = ""
-    """For that reduction, or for the last add."""
 
 
 class Trade(Struct):

@@ -63,7 +63,6 @@ class Projection:
         self.is_retired = False
         self.positions: dict[str, accounting.PositionChanged] = {}
         self.orders: dict[str, WorkingOrder] = {}
-        self.schedules: dict[str, decisions.TradeApproved] = {}
         """By instrument: the newest approval of an entry that is sent step by step. Its time may be up."""
         self.backlog_until = 0
         self.breakers: dict[tuple[str, str], decisions.BreakerTripped] = {}
@@ -195,14 +194,11 @@ class Projection:
         self._end_waits(event)
         if not event.reduce_only:
             self.refusals.pop(event.instrument, None)
-        if event.style and event.limit_price:
-            self.schedules[event.instrument] = event
         for route in event.routes:
             self.refusals.pop(route.instrument, None)
 
     def _end_waits(self, event: decisions.TradeApproved | decisions.TradeRejected) -> None:
         self.confirmations = {key: each for key, each in self.confirmations.items() if not each.is_about(event)}
-        self.schedules.pop(event.instrument, None)
 
     def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
         self._end_waits(event)
@@ -223,8 +219,6 @@ class Projection:
     def on_cancel_requested(self, event: execution.CancelRequested) -> None:
         if working := self.orders.get(event.order):
             self.orders[event.order] = replace(working, is_canceling=True)
-            if working.order.role == "entry":
-                self.schedules.pop(event.instrument, None)
 
     def on_placement(self, event: PlacementStarted | PlacementChanged) -> None:
         self._placements = self._placements or {}
@@ -243,8 +237,6 @@ class Projection:
                 kept = {entry: known[entry] for entry in guarded if entry in known}
                 self._entry_prices[event.key] = kept | {event.order: event.price}
             filled = add(filled, event.quantity)
-            if working.order.role != "exit" and not event.leaves_quantity:
-                self.schedules.pop(event.key, None)
         if execution.ends_order(event):
             del self.orders[event.order]
         else:

@@ -18,7 +18,6 @@ from quorum.schemas.events.decisions import (
     NewsFlagged,
     PositionWanted,
     QuestionScreened,
-    TradeApproved,
     TradeRejected,
 )
 from quorum.schemas.events.execution import OrderRequested
@@ -135,8 +134,6 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     """Limits in `risk` that operators have changed."""
     instruments: list[InstrumentState]
     orders: list[WorkingOrder]
-    schedules: list[TradeApproved]
-    """Entries for which the `execution.style` may send more orders."""
     catching_up_until: int
     """End of the backlog that the book is working through; 0 if it has none."""
     breakers: list[BreakerTripped]

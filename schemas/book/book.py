@@ -398,6 +398,11 @@ class Book(Section, frozen=True, kw_only=True):
         return any(instrument.kind != "spot" for instrument in self.instruments)
 
     @property
+    def sets_stop(self) -> bool:
+        """Whether the settings give every entry a stop-loss, whatever the rule and the vote say."""
+        return bool(self.exits.stop_pct or self.strategy.stop_atr)
+
+    @property
     def has_portfolio(self) -> bool:
         """Whether the book trades towards portfolio weights, from a `@portfolio` function or from the models' vote."""
         return self.strategy.rule.has_portfolio if isinstance(self.strategy.rule, Code) else self.votes_on_weights

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from math import fsum
 
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
@@ -94,6 +93,8 @@ def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         return
     settings = {
         "exits": book.exits.in_use,
+        "exits.stop_pct": book.exits.stop_pct,
+        "exits.take_profit_pct": book.exits.take_profit_pct,
         "strategy.stop_atr": strategy.stop_atr,
         "strategy.target_atr": strategy.target_atr,
         "strategy.hold_exits": strategy.hold_exits,
@@ -133,18 +134,11 @@ def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     exits, strategy = book.exits, book.strategy
-    gains = [level.at_atr for level in exits.take_profits]
-    may_have_stop = strategy.stop_atr or not isinstance(strategy.rule, str)
+    may_have_stop = book.sets_stop or not isinstance(strategy.rule, str)
     if any(EXITS[setting].needs_stop for setting in exits.in_use) and not may_have_stop:
-        yield "exits", "a managed position needs a stop-loss from the start; set strategy.stop_atr"
+        yield "exits", "a managed position needs a stop-loss from the start; set exits.stop_pct or strategy.stop_atr"
     if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):
         yield "exits.trail_after_atr", "has no effect without a trailing stop; set trail_atr or trail_pct"
-    if gains != sorted(set(gains)):
-        yield "exits.take_profits", "list them by rising at_atr"
-    if fsum(level.close_pct for level in exits.take_profits) / 100 >= 1:
-        yield "exits.take_profits", "they must add up to less than 100 %; close the rest with strategy.target_atr"
-    if gains and strategy.target_atr and gains[-1] >= strategy.target_atr:
-        yield "exits.take_profits", "strategy.target_atr closes the position first; raise it or set it to null"
 
 
 def _replay_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -16,30 +16,28 @@ class ExitRow(NamedTuple):
     function: str
     """`file.function` in `agents/goals/`. It takes the open position and the setting's value, and yields moves."""
     needs_stop: bool = False
-    """Whether a book that uses it must set `strategy.stop_atr`, unless its own rule can set a stop."""
+    """Whether a book that uses it must set a stop-loss, unless its own rule can set one."""
     plans_ahead: bool = False
     """Whether it states the price or time of every move in advance. A replay then skips the prices that reach none,
     which is far faster."""
 
 
-class TakeProfit(Section, frozen=True, kw_only=True):
-    """A gain at which part of a position is closed."""
-
-    at_atr: AverageRanges
-    """Gain per unit at which this part of the position is closed, in average true ranges (ATRs)."""
-    close_pct: Part
-    """How much to close, in percent of the largest quantity that the position has had."""
-
-
 class ExitSettings(Section, frozen=True, kw_only=True):
-    """Trailing stops, partial take-profits, time limits and additions to open positions.
+    """The stop-loss and take-profit in percent, trailing stops, and time limits.
 
     Null turns a setting off. A gain is the price move since the position's first fill, in multiples of the average true
     range (ATR) at that fill. For a long position bought at 100 with an ATR of 2, a gain of 3 ATRs is a price of 106.
     """
 
+    stop_pct: Part | None = None
+    """Distance of the stop-loss from the position's first fill, in percent. With 5, a long position bought at 100 is
+    stopped at 95. If the rule, a vote or `strategy.stop_atr` sets a stop too, the nearest counts."""
+    take_profit_pct: Annotated[float, within(0.001, 10_000)] | None = None
+    """Distance of the take-profit from the position's first fill, in percent. With 10, a long position bought at 100 is
+    sold at 110. A take-profit from the rule or a vote takes its place. If `strategy.target_atr` is set too, the nearer
+    counts. A short position cannot gain 100 % or more, so it gets no take-profit from such a value."""
     follow: Literal["closes", "ticks"] = "closes"
-    """Which prices drive trailing stops and the other `exits`, including a rule's `trail_pct`. With `closes`, only the
+    """Which prices move trailing and break-even stops, including a rule's `trail_pct`. With `closes`, only the
     closes of bars do, so a live book acts exactly like its backtest. With `ticks`, every price does, and a backtest on
     bars has to estimate the path inside each bar."""
     trail_atr: Annotated[AverageRanges | None, ExitRow("moves.trail_by_atr", needs_stop=True, plans_ahead=True)] = None
@@ -59,30 +57,16 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     max_hold_min: Annotated[Minutes | None, ExitRow("moves.time_limit", plans_ahead=True)] = None
     """Maximum holding time, after which a position is closed at the market, in minutes. Only time in which the market
     is open counts."""
-    take_profits: Annotated[
-        tuple[TakeProfit, ...], ExitRow("moves.take_profits", needs_stop=True, plans_ahead=True)
-    ] = ()
-    """Partial take-profits. For example, `[{at_atr: 2, close_pct: 50}]` closes half of the position at a gain of 2
-    ATRs."""
-    add_every_atr: Annotated[AverageRanges | None, ExitRow("moves.add_on_gain", needs_stop=True, plans_ahead=True)] = (
-        None
-    )
-    """Add to a winning position each time it has gained this many more ATRs. Each addition increases the loss at the
-    stop."""
-    add_pct: Annotated[float, within(0.001, 100)] = 50.0
-    """Size of each addition by `add_every_atr`, in percent of the first entry."""
-    max_adds: Annotated[int, within(0, 50)] = 3
-    """Maximum number of additions to a position by `add_every_atr`. Each has its own stop order."""
     min_resize_pct: Part | None = None
     """Smallest change of a position's size that is worth a market order, in percent of a full position. With 10,
     nothing is traded when a rule or a model goes from 50 % to 55 % of a full position. Null trades every change."""
 
     @property
     def in_use(self) -> dict[str, object]:
-        """The values of the exits that are on, by setting. Null, false and an empty list are off; zero is a value."""
+        """The values of the exits in `EXITS` that are on, by setting. Null and false are off; zero is a value."""
         values = {setting: getattr(self, setting) for setting in EXITS}
-        return {setting: value for setting, value in values.items() if value is not False and value not in (None, ())}
+        return {setting: value for setting, value in values.items() if value is not False and value is not None}
 
 
 EXITS = rows_of(ExitSettings, ExitRow)
-"""Every exit, by its setting."""
+"""Every exit that acts while a position is open, by its setting."""

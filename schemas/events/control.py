@@ -82,7 +82,7 @@ class TradeRequested(Command, frozen=True, kw_only=True):
     limit_price: Price | None = None
     """Worst price at which the order may fill; null if it has no limit."""
     stop_price: Price | None = None
-    """Stop-loss price. An entry needs it unless the book sets `strategy.stop_atr`. If both are set, the nearer stop
+    """Stop-loss price. An entry needs it unless the book sets a stop of its own. If both are set, the nearer stop
     counts."""
     target_price: Price | None = None
     """Take-profit price, if the operator wants one."""

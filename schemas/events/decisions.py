@@ -352,8 +352,7 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
     style: Label = ""
-    """The book's `execution.style`, if the entry is worked with limit orders over several steps. Each of those orders
-    has its own approval."""
+    """The book's `execution.style`, if that has given the entry its limit price."""
     routes: Annotated[tuple[Route, ...], FEW] = ()
     """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
     exit_kind: ExitKind | None = None

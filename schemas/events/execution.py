@@ -43,12 +43,11 @@ ExitKind = Literal[
     "rule_target",
     "time_exit",
     "early_exit",
-    "partial_take_profit",
     "scale_out",
     "limit_exit",
     "rebalance",
 ]
-PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out", "limit_exit", "rebalance")
+PARTIAL_EXITS: tuple[ExitKind, ...] = ("scale_out", "limit_exit", "rebalance")
 Overnight = Literal["borrowing", "swap", "interest"]
 PAYMENTS = ("funding", "dividend", *get_args(Overnight))
 """Reasons of a `PositionChanged` that follows a `FundingPaid`."""

@@ -10,7 +10,7 @@ from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from tests.agents.answers import filled, rejected
 from tests.agents.builders import BTC, at, bar, clock, pause, resume
-from tests.agents.scene import Scene, all_of, only
+from tests.agents.scene import Scene, all_of
 from tests.strategies.rules import rule_book, rule_file
 
 LISTINGS = ["A/USD@a", "A/USD@b", "B/USD@a", "B/USD@b"]
@@ -55,20 +55,12 @@ def test_a_step_of_a_schedule_waits_for_its_bar() -> None:
     assert all_of(OrderRequested, scene.send(late(2, 1.8, 100.0, BTC), clock(2.04)))
 
 
-def test_a_missing_bar_holds_a_schedule_up_for_less_than_a_step() -> None:
+def test_a_rejected_post_only_entry_is_repeated_although_some_bar_is_always_on_its_way() -> None:
     scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only"}))
-    child = only(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
-    assert not all_of(OrderRequested, scene.send(rejected(child, 1.1), clock(2.09)))
-    assert only(OrderRequested, scene.send(clock(2.1))).quantity == child.quantity
-
-
-def test_a_schedule_goes_on_although_some_bar_is_always_on_its_way() -> None:
-    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only", "steps": 3}))
     for minute in range(1, 6):
         for child in all_of(OrderRequested, scene.send(late(minute, 59.5, 100.0, BTC), clock(minute + 1.49))):
             scene.send(rejected(child, minute + 1.5))
-    children = all_of(OrderRequested, scene.emitted)
-    assert sum(each.expires_at == children[0].expires_at for each in children) == 3
+    assert len(all_of(OrderRequested, scene.emitted)) == 5
 
 
 @pytest.mark.parametrize("step", [1, -1])

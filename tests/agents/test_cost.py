@@ -63,7 +63,6 @@ BOOKS: dict[str, dict[str, Any]] = {
     "net limit": {"risk": {"max_net_exposure_pct": 400.0}},
     "open orders": {"risk": {"max_open_orders": 1_000}},
     "wider stops": {"risk": {"sizing": "risk_per_trade"}, "features": {"atr": 2}},
-    "adds": {"exits": {"add_every_atr": 0.1}, "strategy": {"stop_atr": 9.0}, "features": {"atr": 2}},
 }
 
 

@@ -79,9 +79,6 @@ def use_the_exits() -> None:
     assert Position({"close_at_atr": 2}).is_quiet(bar(5, 99.0))
     position = Position({"close_at_atr": 2})
     assert [position.trade_at(price) for price in (103.9, 104, 100)] == [[], ["early exit 100"], []]
-    assert Position({"close_at_atr": 1, "add_every_atr": 1}).trade_at(102) == ["early exit 100"]
-    position = Position({"halve_loser_atr": 1})
-    assert [position.trade_at(price) for price in (105, 98.1, 98, 97)] == [[], [], ["scale out 50"], []]
     assert Position({"max_hold_min": 100}).trade_at(104) == []
     for value, named in ((-1, "close_at_atr"), (2, "stop_atr")):
         with pytest.raises(BookError, match=named):

@@ -30,7 +30,6 @@ def requests(done: Replayed) -> list[tuple[object, ...]]:
         (LONG, {"trail_pct": 3}),
         (LONG, {"trail_atr": 2}),
         (LONG, {"break_even_atr": 1.5}),
-        (LONG, {"take_profits": [{"at_atr": 1.5, "close_pct": 50}, {"at_atr": 4, "close_pct": 25}]}),
     ],
 )
 def test_quotes_between_the_closes_change_no_order_by_default(want: object, exits: dict[str, Any]) -> None:

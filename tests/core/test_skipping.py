@@ -76,7 +76,7 @@ def test_skipping_equals_taking_each_tick(
 
 @pytest.mark.parametrize("follow", ["closes", "ticks"])
 def test_deciding_on_every_tick_changes_no_fill(follow: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    exits = {"break_even_atr": 0.5, "take_profits": [{"at_atr": 1, "close_pct": 50}], "add_every_atr": 0.3}
+    exits = {"break_even_atr": 0.5, "trail_atr": 2, "max_hold_min": 1}
     features, strategy = {"bar_s": 20, "atr": 2}, {"stop_atr": 3}
     book = daily_book("AB", {"shortable": True}, features=features, strategy=strategy, exits=exits | {"follow": follow})
     frame = ticks(0, tuple(each.id for each in book.instruments)).cut(0, 2_000)

@@ -119,11 +119,11 @@ class Session:
         account = replace(ACCOUNT, other_holdings={markets[0].instrument: savings})
         strategy = {"stop_atr": random.choice((0.3, 1, 3)), "target_atr": random.choice((0.5, 2))}
         style = random.choice(("market", "market", "market", "limit", "limit", "post_only", "post_only"))
-        execution = {} if style == "market" else {"style": style, "steps": 3, "interval_s": 4}
+        execution = {} if style == "market" else {"style": style, "lifetime_s": 12}
         book: dict[str, Any] = {
             "strategy": strategy,
             "exits": {"follow": "ticks"},
-            "execution": execution | ({"then": "cross"} if style == "limit" else {}),
+            "execution": execution,
         }
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}

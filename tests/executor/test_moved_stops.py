@@ -121,9 +121,7 @@ def test_sessions_with_managed_positions_keep_every_invariant() -> None:
         except AssertionError as error:
             pytest.fail(f"{error}; see `python -m benchmarks.executor --exits --first {seed} --seeds 1`")
         counts += session.counts
-    assert all(
-        counts[name] for name in ("trailing_stop", "break_even_stop", "partial_take_profit", "time_exit", "adds")
-    )
+    assert all(counts[name] for name in ("trailing_stop", "break_even_stop", "time_exit"))
 
 
 def test_trades_that_wait_behind_an_outsiders_are_not_reported_as_missing() -> None:

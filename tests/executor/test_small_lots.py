@@ -33,7 +33,7 @@ class Case(World):
         market = market_of(kind, lot_size=D(lot), min_quantity=D(0 if "spot" in kind else "0.0001"))
         engine = Engine([market], {"USDT": D(10_000)}, clock, fee_in=fee_in)
         engine.set_price(BTC, D(50_000), D("50000.01"))
-        execution = {"style": style, "steps": 1, "interval_s": 5} if style else {}
+        execution = {"style": style, "lifetime_s": 5} if style else {}
         account = replace(ACCOUNT, max_daily_loss=D(1))
         super().__init__(engine, DirectVenue(engine), clock.advance, account, execution=execution, **book)
         self.run(3)

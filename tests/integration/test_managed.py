@@ -33,12 +33,12 @@ BOOK = pinned(
         "instruments": [{"id": BTC, **TRADING_RULES}],
         "features": {"ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
         "strategy": {"rule": "ema_cross", "stop_atr": 5},
-        "exits": {"trail_atr": 5, "take_profits": [{"at_atr": 3, "close_pct": 25}], "add_every_atr": 1, "max_adds": 1},
+        "exits": {"trail_atr": 5},
         "risk": {
             "max_order_delay_s": 600,
             "max_price_age_s": 3600,
             "collar_last_bps": 200,
-            "max_net_exposure_pct": 12,
+            "max_net_exposure_pct": 8,
             "min_cash_pct": 0,
         },
         "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
@@ -78,11 +78,10 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     assert audit.code == 0, audit
 
     log = [decode_own(line) for file in (run / "log").glob("*.jsonl") for line in file.read_bytes().splitlines()]
-    entry, add = (each for each in all_of(TradeApproved, log) if not each.reduce_only)
+    (entry,) = (each for each in all_of(TradeApproved, log) if not each.reduce_only)
     assert "collar_last_bps" in {check.limit for check in entry.checks}
-    assert add.adds_to
-    assert "max_net_exposure_pct" in {clamp.limit for clamp in add.clamps}
-    assert {"trailing_stop", "partial_take_profit"} <= {order.exit_kind for order in all_of(OrderRequested, log)}
+    assert "max_net_exposure_pct" in {clamp.limit for clamp in entry.clamps}
+    assert "trailing_stop" in {order.exit_kind for order in all_of(OrderRequested, log)}
     assert ("fast_move", "close") in {(each.rule, each.action) for each in all_of(BreakerTripped, log)}
     assert any("must be closed: fast_move" in each.reason for each in all_of(TradeProposed, log))
     assert all_of(PositionChanged, log)[-1].quantity == 0

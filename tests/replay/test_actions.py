@@ -210,7 +210,7 @@ def test_a_book_trades_raw_prices_with_splits_as_it_trades_adjusted_ones(tmp_pat
             features={"ema_fast": 2, "ema_slow": 5, "atr": 3},
             strategy={"rule": "rule.py" if rule else "ema_cross", "stop_atr": 2},
             risk={"order_pct": 20},
-            exits={"trail_atr": 1.1, "add_every_atr": 0.6, "take_profits": [{"at_atr": 0.9, "close_pct": 30}]},
+            exits={"trail_atr": 1.1, "break_even_atr": 0.6, "take_profit_pct": 3},
         )
         (folder / "rule.py").write_text(rule)
         equity, run = summary_of(book)["end_equity"], folder / "run"

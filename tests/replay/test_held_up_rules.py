@@ -84,25 +84,25 @@ def slow_fills(folder: Path, wants: str) -> list[tuple[Any, ...]]:
     bars = ["100,100,99,100,100"] * 2 + ["99,104,99,104,200"] * len(HOURS)
     rows = "".join(f"{hour},{bar}\n" for hour, bar in zip(HOURS, bars, strict=False))
     import_text(folder, FIRST, f"date,open,high,low,close,volume\n{rows}")
-    settings: dict[str, Any] = {"features": {"bar_s": 3600}, "execution": {"style": "limit", "steps": 10}}
+    settings: dict[str, Any] = {"features": {"bar_s": 3600}, "execution": {"style": "limit", "lifetime_s": 36_000}}
     book = write_book(folder, [], instruments=[{"id": FIRST, "lot_size": 1}], risk={"order_quantity": 100}, **settings)
     (folder / "rule.py").write_text(RULE.format(wants=wants, reenters=True))
     summary_of(book)
     return [(x.key, x.side, x.quantity) for x in logged(folder, "journal", OrderFilled)]
 
 
-def test_an_add_follows_the_schedule_that_it_has_waited_for(tmp_path: Path) -> None:
+def test_an_add_follows_the_limit_entry_that_it_has_waited_for(tmp_path: Path) -> None:
     found = slow_fills(tmp_path, "1 if last else 0.5")
     assert sum(each[2] for each in found) == pytest.approx(100, abs=3)
 
 
 def test_an_add_whose_limit_has_not_filled_is_proposed_again(tmp_path: Path) -> None:
-    execution = {"style": "limit", "steps": 1, "offset_bps": 15}
+    execution = {"style": "limit", "lifetime_s": 3_600, "offset_bps": 15}
     found = fills(tmp_path, "1 if hour >= 5 else 0.2", FIRST, execution=execution)
     assert sum(each[2] for each in found) == pytest.approx(100, abs=5)
 
 
-def test_a_lower_fraction_ends_a_schedule(tmp_path: Path) -> None:
+def test_a_lower_fraction_ends_a_limit_entry(tmp_path: Path) -> None:
     found = slow_fills(tmp_path, "1 if hour < 2 else 0.1")
     assert [each[1:3] for each in found] == [("buy", 10), ("buy", 20), ("sell", 20)]
 

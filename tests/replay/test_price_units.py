@@ -18,7 +18,7 @@ BOOKS: dict[str, dict[str, Any]] = {
     "exits": {
         "risk": {"order_pct": 20},
         "strategy": {"stop_atr": 2},
-        "exits": {"trail_atr": 2, "add_every_atr": 1, "take_profits": [{"at_atr": 1, "close_pct": 10}]},
+        "exits": {"trail_atr": 2, "break_even_atr": 1, "stop_pct": 4, "take_profit_pct": 5},
     },
     "limits": {"risk": {"sizing": "volatility", "min_cash_pct": 70}, "execution": {"style": "limit"}},
     "weights": {"risk": {}},

@@ -18,6 +18,7 @@ from quorum.reports.measures.sweep_outcomes import Outcome, SettingsWatch, ranke
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.sweep import book_with, settings_of, sweep
+from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import build_book
@@ -91,10 +92,16 @@ def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
     entry |= {"proposal": "p", "side": "buy", "quantity": Decimal(1), "price": Decimal(10), "reduce_only": False}
     watch.apply(TradeApproved(**entry, stop_price=Decimal(9), target_distance=Decimal(2)))
     watch.apply(TradeApproved(**entry | {"reduce_only": True}))
-    assert watch.unused(book)["strategy.stop_atr"] == "every entry had its stop from the vote or the rule"
+    assert "strategy.stop_atr" in watch.unused(book)
     assert "strategy.target_atr" not in watch.unused(book)
     watch.apply(TradeApproved(**entry, stop_distance=Decimal(1)))  # the book's stop was nearer than the vote's
     assert "strategy.stop_atr" not in watch.unused(book)
+
+    in_percent = msgspec.structs.replace(book, exits=ExitSettings(stop_pct=5))
+    watch.apply(TradeApproved(**entry, stop_distance=Decimal(1), stop_pct=Decimal(2)))  # the rule's
+    assert "exits.stop_pct" in watch.unused(in_percent)
+    watch.apply(TradeApproved(**entry, stop_distance=Decimal(1), stop_pct=Decimal(5)))
+    assert "exits.stop_pct" not in watch.unused(in_percent)
 
 
 @pytest.mark.slow

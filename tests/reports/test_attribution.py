@@ -127,7 +127,7 @@ def test_rounding_keeps_the_sum_and_hides_nothing() -> None:
 @pytest.mark.parametrize("remembers", [True, False])
 def test_every_table_of_a_replay_adds_up(remembers: bool, tmp_path: Path) -> None:
     data = read_settings(EXAMPLES / "btc.yaml")
-    data["exits"] = {"add_every_atr": 2, "take_profits": [{"at_atr": 6, "close_pct": 50}]}
+    data["exits"] = {"trail_atr": 6}
     book = book_with(data, {"rag.min_weighted_win_rate": 0} if remembers else {})
     settings = Settings(
         archive=EXAMPLES / "archive", out=tmp_path, end_ns=19_725 * NS_PER_DAY, log="decisions" if remembers else "full"

@@ -41,8 +41,6 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["calendars"], book["instruments"][0]["calendar"] = {"m": {"sessions": ["09:30-16:00"]}}, "m"
     if "hours" in number.path:
         book["risk"] = {"hours": {"m": {"sessions": ["09:30-16:00"]}}}
-    if "take_profits" in number.path:
-        book["exits"] = {"take_profits": [{"at_atr": 1, "close_pct": 1}]}
     if "price_limits_pct" in number.path:
         book["instruments"][0]["price_limits_pct"] = [1]
     if "trained" in number.path:

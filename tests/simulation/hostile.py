@@ -26,7 +26,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Eve
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.execution import ExecutionSettings, Style
-from quorum.schemas.book.exits import ExitSettings, TakeProfit
+from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import (
@@ -440,11 +440,8 @@ def with_style(scenario: Scenario, style: Style) -> Scenario:
     random, bar_s = Random(f"{scenario.seed}/style"), scenario.book.features.bar_s
     execution = ExecutionSettings(
         style=style,
-        steps=random.choice((1, 3, 10)),
-        interval_s=_maybe(random, 0.5, bar_s // 4, bar_s * 3 // 2, bar_s * 3),
         offset_bps=random.choice((0.0, 1.0, 30.0)),
-        max_chase_bps=random.choice((0.0, 20.0, 1000.0)),
-        then="cross" if random.random() < 0.5 else "give_up",
+        lifetime_s=_maybe(random, 0.7, bar_s // 4, bar_s * 3 // 2, bar_s * 20),
     )
     return scenario._replace(book=replace(scenario.book, execution=execution))
 
@@ -479,7 +476,6 @@ def styled_scenario_of(seed: int) -> Scenario:
 
 def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
     """Return settings that manage positions on ticks, in several ways at once. `minutes` is the length of a bar."""
-    gains = sorted(random.sample((0.1, 0.2, 0.3, 0.45), random.choice((0, 0, 1, 3))))
     return ExitSettings(
         follow="ticks",
         trail_atr=_maybe(random, 0.6, 0.2, 0.5, 2.0),
@@ -487,9 +483,8 @@ def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
         break_even_atr=_maybe(random, 0.5, 0.1, 1.0),
         min_step_atr=random.choice((0.001, 0.1, 0.25)),
         max_hold_min=_maybe(random, 0.4, minutes, 10 * minutes),
-        take_profits=tuple(TakeProfit(at_atr=gain, close_pct=random.choice((10, 33))) for gain in gains),
-        add_every_atr=_maybe(random, 0.6, 0.05, 0.3),
-        max_adds=random.choice((1, 3)),
+        stop_pct=_maybe(random, 0.4, 0.2, 3.0, 60.0),
+        take_profit_pct=_maybe(random, 0.3, 0.2, 5.0, 150.0),
     )
 
 
@@ -507,7 +502,7 @@ def with_exits(scenario: Scenario) -> Scenario:
     if seed % 11 in (2, 5, 8, 9):
         exits = replace(exits, follow="closes")
     if seed % 7 in (3, 4):
-        exits, strategy = replace(exits, min_resize_pct=10.0, add_every_atr=None), replace(strategy, rule=RESIZING)
+        exits, strategy = replace(exits, min_resize_pct=10.0), replace(strategy, rule=RESIZING)
     return scenario._replace(book=replace(book, exits=exits, strategy=strategy))
 
 

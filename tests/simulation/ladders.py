@@ -72,7 +72,7 @@ def random_rule(random: Random, bar_s: int, pct: float, answers: dict[str, str] 
 
 def with_rule(book: Book, random: Random, pct: float, answers: dict[str, str] = ANSWERS) -> Book:
     code = random_rule(random, book.features.bar_s, pct, answers)
-    exits = replace(book.exits, add_every_atr=None, follow=random.choice(("ticks", "closes")))
+    exits = replace(book.exits, follow=random.choice(("ticks", "closes")))
     return replace(book, strategy=replace(book.strategy, rule=code), exits=exits)
 
 

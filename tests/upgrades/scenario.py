@@ -55,7 +55,7 @@ BOOKS: dict[str, dict[str, Any]] = {
         "instruments": [{"id": BTC, **TRADING_RULES}],
         "features": {"ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
         "strategy": {"rule": "ema_cross", "stop_atr": 5},
-        "exits": {"trail_atr": 5, "take_profits": [{"at_atr": 3, "close_pct": 25}], "add_every_atr": 1, "max_adds": 1},
+        "exits": {"trail_atr": 5},
         "risk": PATIENT,
         "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
         "rag": {},
@@ -275,8 +275,8 @@ def _check_exits(
     assert [fill.side for fill in session.engine.fills] == ["buy", "sell"]
     assert [fill.side for fill in filled if fill.book == "paused"] == ["buy", "sell"], "a paused book opens nothing"
     managed = [order for order in session.events(OrderRequested, "managed") if order not in ordered]
-    assert {"trailing_stop", "partial_take_profit"} <= {order.exit_kind for order in managed}
-    assert all(order.reduce_only for order in managed), "its only add was made before"
+    assert "trailing_stop" in {order.exit_kind for order in managed}
+    assert all(order.reduce_only for order in managed)
 
 
 def _logs(session: Upgrade, workers: Sequence[subprocess.Popen[bytes]]) -> str:

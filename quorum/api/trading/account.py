@@ -123,7 +123,7 @@ def _position(held: InstrumentState, ticker: Ticker) -> Position:
 def _open_orders(timeline: Timeline, state: BookState) -> Iterator[Order]:
     """Yield the manual requests that wait for a person, or whose entry or exit is working."""
     approvals = (timeline.get(each.order.approval) for each in state.orders if each.order.role in ("entry", "exit"))
-    ids = {each.request for each in (*approvals, *state.schedules) if isinstance(each, TradeApproved)}
+    ids = {each.request for each in approvals if isinstance(each, TradeApproved)}
     for id in sorted(ids.union(each.request for each in state.confirmations)):
         if isinstance(request := timeline.get(id, ["control"]), TradeRequested):
             yield order_of(timeline, request)
@@ -162,7 +162,7 @@ def _status(
 ) -> OrderStatus:
     """Return how far an approved request has come. Each order takes what those before it have left."""
     last_seq, answers = timeline.last_seq, {each.id: timeline.answers_to(each.id) for each in sent}
-    if len(sent) < len(approvals) or approvals[-1] in timeline.state_at(last_seq).schedules:
+    if len(sent) < len(approvals):
         return "working"  # orders may be read later than their approvals
     if working := {id for id, own in answers.items() if not any(map(ends_order, own))}:
         cancels = timeline.between(request.seq, last_seq, CancelRequested)
@@ -172,7 +172,7 @@ def _status(
     if not lacks_entry and all(each.filled >= each.quantity for each in newest.values()):
         return "filled"
     is_undecided = timeline.moment_of(answers[sent[-1].id][-1].seq)[1] > last_seq
-    return "working" if is_undecided and (lacks_entry or approvals[-1].style) else "ended"
+    return "working" if is_undecided and lacks_entry else "ended"
 
 
 def venue_order(timeline: Timeline, order: OrderRequested, level: Decimal | None) -> VenueOrder:

@@ -156,7 +156,7 @@ def trade(
     ] = None,
     limit: Annotated[float | None, typer.Option(help="Limit price of the entry. Default: a market order.")] = None,
     stop: Annotated[
-        float | None, typer.Option(help="Stop-loss price. An entry needs it unless the book sets strategy.stop_atr.")
+        float | None, typer.Option(help="Stop-loss price. An entry needs it unless the book sets a stop of its own.")
     ] = None,
     target: Annotated[float | None, typer.Option(help="Take-profit price.")] = None,
     reason: Reason = "",

@@ -33,7 +33,7 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
     TradeRejected,
 )
-from quorum.schemas.events.execution import OrderRejected, OrderRequested
+from quorum.schemas.events.execution import OrderExpired, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.parts import SIDES
@@ -167,9 +167,6 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
             yield Obstacle(
                 "confirmation", f"{describe(asked)}.", asked.id, "" if asked.request else "risk.confirm_above_notional"
             )
-    for approval in state.schedules:
-        if approval.instrument == held.instrument:
-            yield _shown_by("venue", approval, "It is being sent step by step.", "execution.style")
     for working in state.orders:
         if working.order.instrument == held.instrument and working.order.role in ("entry", "exit"):
             then = "It waits for a fill." if working.is_accepted else "The venue has not accepted it yet."
@@ -178,7 +175,6 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
         side = "long" if held.quantity > 0 else "short"
         book = timeline.book_at(state.seq)
         adds = "adds only if its rule wants more" if _has_own_rule(book) else "does not add to a position"
-        adds = "adds only as `exits` says" if book.exits.add_every_atr else adds
         sentence = f"The book is already {side} {abs(held.quantity):f}, and it {adds}."
         if _is_manual(timeline, timeline.get(held.position_event)):
             sentence += " This is a manual trade, so the strategy waits until it is closed."
@@ -197,7 +193,7 @@ def _has_weights(timeline: Timeline, seq: int) -> bool:
 
 
 def _is_manual(timeline: Timeline, change: Event | None) -> bool:
-    order = timeline.get(change.order) if isinstance(change, PositionChanged | OrderRejected) else None
+    order = timeline.get(change.order) if isinstance(change, PositionChanged | OrderRejected | OrderExpired) else None
     approval = timeline.get(order.approval) if isinstance(order, OrderRequested) else None
     return isinstance(approval, TradeApproved) and bool(approval.request)
 
@@ -285,21 +281,29 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
     if held.refusal and not held.refusal.adds and _still_counts(held.refusal, grounds, retried_by):
         yield _shown_by("risk", held.refusal, "That was the latest attempt to enter.", setting_of(held.refusal.limit))
         return
-    recent: list[PositionChanged | OrderRejected] = timeline.up_to(
-        state.seq, RECENT_ORDERS, (PositionChanged, OrderRejected)
-    )
+    kinds = PositionChanged, OrderRejected, *([OrderExpired] if book.execution.rests else [])
+    recent: list[PositionChanged | OrderRejected | OrderExpired] = timeline.up_to(state.seq, RECENT_ORDERS, kinds)
     last = next((event for event in reversed(recent) if event.key == held.instrument), None)
     order = timeline.get(last.order, ("orders",)) if last else None
     if last is None or not isinstance(order, OrderRequested):
         return
-    if isinstance(last, OrderRejected):
+    if not isinstance(last, PositionChanged):
         if order.role == "entry" and last.observed_at > retried_by:
-            manual = "A manual trade is not tried again. " if _is_manual(timeline, last) else ""
-            yield _shown_by("venue", last, f"{manual}The strategy may wait up to an hour before its next entry.")
+            yield _shown_by("venue", last, _next_attempt(timeline, order, last))
     elif (_ends_signal(order) or _is_manual(timeline, last)) and (last.seq >= grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
         closed = f"The {order.purpose} closed the last position at {moment(last.observed_at)} UTC."
         yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)
+
+
+def _next_attempt(timeline: Timeline, entry: OrderRequested, end: OrderRejected | OrderExpired) -> str:
+    """Return when an entry that the venue has ended is sent again, in words."""
+    if _is_manual(timeline, end):
+        return "A manual trade is not tried again."
+    approval = timeline.get(entry.approval)
+    if isinstance(approval, TradeApproved) and approval.style:
+        return "If nothing has filled and the strategy still wants it, the next bar places a new order."
+    return "The strategy may wait up to an hour before its next entry."
 
 
 def _ends_signal(order: OrderRequested) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -167,8 +167,8 @@ def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
         )
 
 
-LEVELS = {"strategy.stop_atr": "stop", "strategy.target_atr": "target"}
-"""Settings that place the stop and target of an entry if the vote does not."""
+_Level = float | Literal["price", "other"]
+"""How an entry's stop or take-profit was given: in percent, as a price, or else in ATRs or not at all."""
 _METHOD_OF = {
     "target_volatility_pct": "volatility",
     "risk_per_trade_pct": "risk_per_trade",
@@ -183,9 +183,9 @@ class SettingsWatch:
 
     def __init__(self) -> None:
         """Start with no setting used."""
-        self._maker_fills = self._entries = 0
-        self._set_otherwise = dict.fromkeys(LEVELS, 0)
-        """Number of approved entries whose level was set by the vote or the rule, by setting."""
+        self._maker_fills = 0
+        self._stops: set[_Level] = set()
+        self._take_profits: set[_Level] = set()
         self._met: set[str] = set()
         """Limits that cut or refused an order, and breakers that tripped."""
 
@@ -200,9 +200,8 @@ class SettingsWatch:
     def on_trade_approved(self, event: TradeApproved) -> None:
         self._met.update(clamp.limit for clamp in event.clamps)
         if not event.reduce_only:
-            self._entries += 1
-            for place, level in LEVELS.items():
-                self._set_otherwise[place] += bool(getattr(event, f"{level}_price") or getattr(event, f"{level}_pct"))
+            self._stops.add(_level(event.stop_pct, event.stop_price))
+            self._take_profits.add(_level(event.target_pct, event.target_price))
 
     def on_order_filled(self, event: OrderFilled) -> None:
         self._maker_fills += event.liquidity == "maker"
@@ -212,12 +211,7 @@ class SettingsWatch:
         found: dict[str, str] = {}
         if not self._maker_fills:
             found["venue.maker_bps"] = "no order rested at the venue, so every fill paid the taker fee"
-        if self._entries:
-            found |= {
-                place: f"every entry had its {LEVELS[place]} from the vote or the rule"
-                for place, count in self._set_otherwise.items()
-                if count == self._entries
-            }
+        found |= self._unused_levels(book)
         if book.strategy.mode != "override":
             found["strategy.override_confidence"] = f"strategy.mode is {book.strategy.mode}"
         if book.risk.order_quantity is not None:
@@ -230,6 +224,26 @@ class SettingsWatch:
                 found[f"breakers.{row.setting}"] = "that breaker never tripped"
         found |= {f"risk.{limit}": "no entry reached that limit" for limit in _LIMITS if limit not in self._met}
         return found
+
+    def _unused_levels(self, book: Book) -> dict[str, str]:
+        """Return the settings of stops and take-profits that no entry got, because it had another."""
+        levels = {
+            "strategy.stop_atr": ("stop", self._stops, "other"),
+            "strategy.target_atr": ("take-profit", self._take_profits, "other"),
+            "exits.stop_pct": ("stop", self._stops, book.exits.stop_pct),
+            "exits.take_profit_pct": ("take-profit", self._take_profits, book.exits.take_profit_pct),
+        }
+        return {
+            setting: f"every entry had its {name} from the vote, the rule or another setting"
+            for setting, (name, used, own) in levels.items()
+            if own and used and own not in used
+        }
+
+
+def _level(percent: Decimal | None, price: Decimal | None) -> _Level:
+    if percent:
+        return float(percent)
+    return "price" if price else "other"
 
 
 _HANDLERS = handlers_of(SettingsWatch)

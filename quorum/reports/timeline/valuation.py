@@ -191,7 +191,6 @@ class Valuation:
             orders=projection.working_orders({each.id: each.tick_size for each in self.book.instruments}),
             breakers=list(projection.breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
-            schedules=[each for each in projection.schedules.values() if clock < each.expires_at],
             catching_up_until=projection.backlog_until if now < projection.backlog_until else 0,
             confirmations=list(projection.confirmations.values()),
             flagged=[each for each in projection.flagged.values() if each.expires_at >= now],

@@ -192,7 +192,7 @@ def _moved(player: Player, role: str, direction: int) -> None:
     if entry.first_price is not None:
         for distance in (2 * DISTANCE, DISTANCE):
             player.move(entry, role, player.at(entry.first_price / player.settings.price + direction * distance))
-        player.exit(exit_kind="partial_take_profit")
+        player.exit(exit_kind="scale_out")
         player.end_entries()
     player.reach(entry, direction)
 

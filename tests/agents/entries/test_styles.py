@@ -1,4 +1,4 @@
-"""Entries that take several orders stay within their size, have stops, and end when they must."""
+"""Entries as limit orders stay within their size, have stops, and end when they must."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from tests.agents.builders import (
     BTC,
     ETH,
     at,
-    backlog,
     bar,
     clock,
     kill,
     pause,
     rules,
     target_book,
+    trade,
 )
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import RISING, fill_all, orders_in, scene_of
@@ -33,8 +33,8 @@ from tests.agents.trading import RISING, fill_all, orders_in, scene_of
 def started(
     style: str, target: str = "long", risk: dict[str, Any] | None = None, **execution: Any
 ) -> tuple[Scene, dict[OrderRole, OrderRequested]]:
-    """Approve 100 units at 100 in minute 1, to be sent in four steps. Return the first entry and its levels."""
-    execution = {"style": style, "steps": 4, "max_chase_bps": 300.0} | execution
+    """Approve 100 units at 100 in minute 1, to rest for four minutes. Return the first entry and its levels."""
+    execution = {"style": style, "lifetime_s": 240} | execution
     instrument = {"id": BTC, "lot_size": "1", "tick_size": "0.01", "min_notional": "1000"}
     scene = Scene(target_book([instrument, ETH], execution=execution, risk=risk or {}))
     scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
@@ -43,12 +43,6 @@ def started(
 
 def step(scene: Scene, minute: int, price: float = 100.0) -> list[Event]:
     return scene.send(bar(minute, price), clock(minute))
-
-
-def crossed(scene: Scene, limit: OrderRequested, quantity: str, price: float = 100.0) -> list[Event]:
-    """Fill a part of a limit order, and return what follows when it expires."""
-    scene.send(filled(limit, "99.99", quantity))
-    return step(scene, 5, price) + scene.send(expired(limit, 5))
 
 
 @pytest.mark.parametrize(
@@ -66,43 +60,37 @@ def test_an_unknown_style_is_refused(style: str) -> None:
         started(style)
 
 
-@pytest.mark.parametrize(("quantity", "is_sent"), [("90", True), ("91", False)])
-def test_the_rest_crosses_only_if_it_reaches_the_minimum(quantity: str, *, is_sent: bool) -> None:
-    scene, orders = started("limit", then="cross")
-    answers = crossed(scene, orders["entry"], quantity)
-    assert ("entry" in orders_in(answers + step(scene, 6))) is is_sent
-
-
-def test_the_rest_keeps_the_first_orders_max_notional_when_the_price_rises() -> None:
-    scene, orders = started("limit", risk={"max_order_notional": 10_000.0}, then="cross")
-    assert orders_in(crossed(scene, orders["entry"], "25", 110.0))["entry"].max_notional == 10_000, (
-        "of the whole position"
-    )
-
-
 def test_the_next_order_gets_only_the_room_that_is_left_by_then() -> None:
     scene, orders = started("post_only", risk={"max_exposure_pct": 12.0})
     assert only(TradeApproved, scene.send(rejected(orders["entry"]), wants(1, "long", ETH))).quantity == 100
     assert only(TradeApproved, step(scene, 2)).quantity == 20
 
 
-def test_the_rest_crosses_once_its_limit_has_ended_and_shares_its_stop_and_target() -> None:
-    scene, first = started("post_only", then="cross")
+def test_without_a_lifetime_a_limit_rests_for_five_bars() -> None:
+    assert started("limit", lifetime_s=None)[1]["entry"].expires_at == at(6)
+
+
+def test_an_entry_that_expires_partly_filled_leaves_a_smaller_position_with_its_stop() -> None:
+    scene, first = started("limit")
     assert step(scene, 2, 101.0) == []  # it keeps its place in the queue
-    assert not orders_in(step(scene, 5, 102.0) + scene.send(filled(first["entry"], "99.99", "30", 5)))
-    answers = scene.send(expired(first["entry"], 5))
-    second = orders_in(answers)
-    assert (second["entry"].quantity, second["entry"].order_type) == (Decimal(70), "market")
-    assert (second["stop"].trigger_price, second["target"].trigger_price) == (Decimal("94.99"), Decimal("119.99"))
-    assert not cancels(answers)
-    assert cancels(scene.send(expired(second["entry"], 6))) == {second["stop"].id, second["target"].id}
+    answers = scene.send(filled(first["entry"], "99.99", "30", 2), expired(first["entry"], 5))
+    answers += step(scene, 6) + step(scene, 7)
+    assert (orders_in(answers), cancels(answers), scene.held()) == ({}, set(), 30)
+
+
+def test_an_entry_that_expires_unfilled_is_sized_and_priced_again_with_the_next_bar() -> None:
+    scene, first = started("limit")
+    step(scene, 5, 101.0)
+    assert not orders_in(scene.send(expired(first["entry"], 5), trade(5.5, 110.0, 1)))
+    second = orders_in(step(scene, 6, 125.0))["entry"]
+    assert (second.quantity, second.limit_price, second.expires_at) == (80, Decimal("124.98"), at(10))
 
 
 def test_a_fill_reported_after_its_expiry_is_protected_and_shrinks_the_rest() -> None:
-    scene, first = started("limit", then="cross")
-    step(scene, 5, 101.0)
-    second = orders_in(scene.send(expired(first["entry"], 5)))["entry"]
-    answers = scene.send(filled(first["entry"], "99.99", "30", 5))
+    scene, first = started("limit")
+    scene.send(expired(first["entry"], 5))
+    second = orders_in(step(scene, 6, 101.0))["entry"]
+    answers = scene.send(filled(first["entry"], "99.99", "30", 6))
     assert second.id in cancels(answers)
     assert orders_in(scene.send(canceled(second)))["entry"].quantity == 69  # 70 %, sized at 101
     assert orders_in(answers)["stop"].id not in cancels(answers)
@@ -110,7 +98,7 @@ def test_a_fill_reported_after_its_expiry_is_protected_and_shrinks_the_rest() ->
 
 def test_a_fill_reported_after_its_cancel_is_protected_and_a_surplus_is_closed() -> None:
     scene, first = started("limit")
-    second = orders_in(scene.send(canceled(first["entry"], 2), wants(2, "long", stop_pct=5.0)))["entry"]
+    second = orders_in(scene.send(canceled(first["entry"], 2), bar(2, 100.0)))["entry"]
     answers = scene.send(filled(first["entry"], "99.99", "30", 2))
     assert cancels(answers) == {second.id}
     assert orders_in(answers)["stop"].protects == first["entry"].id
@@ -120,60 +108,40 @@ def test_a_fill_reported_after_its_cancel_is_protected_and_a_surplus_is_closed()
     assert scene.held() == 100
 
 
-@pytest.mark.parametrize(("minute", "price"), [(2, 104.0), (5, 101.0)])
-@pytest.mark.parametrize(("then", "sent"), [("give_up", []), ("cross", ["market"])])
-def test_repricing_is_bounded_in_distance_and_time(minute: int, price: float, then: str, sent: list[str]) -> None:
-    scene, orders = started("post_only", then=then)
-    answers = scene.send(rejected(orders["entry"])) + step(scene, minute, price)
-    assert [order.order_type for order in all_of(OrderRequested, answers) if order.role == "entry"] == sent
-
-
-def test_a_rejected_post_only_order_is_sent_again_with_the_next_step_and_pauses_nothing() -> None:
-    scene = scene_of("advisory", models=0, execution={"style": "post_only", "steps": 2})
-    first = orders_in(scene.market(RISING))["entry"]
-    assert not orders_in(scene.send(rejected(first)))
-    scene.send(rejected(orders_in(step(scene, 5, 103.0))["entry"]))
-    assert not orders_in(step(scene, 6, 103.0))
-    assert orders_in(step(scene, 7, 104.0))["entry"].approval != first.approval
+def test_a_rejected_post_only_order_is_sent_again_with_each_bar_and_pauses_nothing() -> None:
+    scene = scene_of("advisory", models=0, execution={"style": "post_only"})
+    order = orders_in(scene.market(RISING))["entry"]
+    for minute in range(5, 15):
+        assert not orders_in(scene.send(rejected(order)))
+        order = orders_in(step(scene, minute, 100.0 + minute))["entry"]
 
 
 @pytest.mark.parametrize(
     ("event", "sent"),
     [
-        (clock(4), ["buy 75"]),
         (pause(1.5), []),
         (kill(1.5), ["sell 25"]),
-        (backlog(1.5, 5), []),
         (rules(1.5, order_pct=5), ["buy 25"]),  # what is missing of 50
         (wants(1.5, "flat"), ["sell 25"]),
         (wants(1.5, "short"), ["sell 25", "sell 100"]),
-        (clock(7), []),  # the price is stale
     ],
 )
-def test_what_becomes_of_a_partly_filled_schedule(event: Event, sent: list[str]) -> None:
-    scene, orders = started("limit", steps=4, interval_s=180)
-    scene.send(filled(orders["entry"], "99.99", "25"), expired(orders["entry"]))
-    answers = all_of(OrderRequested, scene.send(event, clock(4.5)))
-    assert [f"{order.side} {order.quantity}" for order in answers if not order.protects] == sent
+def test_what_becomes_of_a_partly_filled_entry_that_the_book_cancels(event: Event, sent: list[str]) -> None:
+    scene, orders = started("limit")
+    answers = scene.send(filled(orders["entry"], "99.99", "25")) + scene.send(event)
+    assert orders["entry"].id in cancels(answers)
+    answers += scene.send(canceled(orders["entry"], 1.5))
+    assert [f"{x.side} {x.quantity}" for x in all_of(OrderRequested, answers) if not x.protects] == sent
 
 
-def test_a_target_ends_the_schedule_and_its_stop_is_not_requested_again() -> None:
-    scene, first = started("limit", then="cross")
-    second = orders_in(crossed(scene, first["entry"], "25"))
-    scene.send(filled(second["entry"], 100.0, "25"))
-    assert second["entry"].id in cancels(scene.send(filled(first["target"], 120.0, "25", 5)))
-    assert scene.send(canceled(first["stop"], 5)) == []  # the other leg of an OCO order
-    assert orders_in(scene.send(canceled(second["stop"], 5)))["stop"].protects == second["entry"].id
-
-
-def test_a_fill_that_trips_a_breaker_ends_the_schedule() -> None:
+def test_a_fill_that_trips_a_breaker_ends_the_entry() -> None:
     scene, orders = started("limit")
     step(scene, 2)
     answers = scene.send(filled(orders["entry"], 40.0, "25", 2), bar(3, 100.0))
     assert only(CancelRequested, answers).reason == "invariant"
 
 
-def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
+def test_new_settings_without_a_style_send_the_entry_at_once() -> None:
     scene, orders = started("post_only")
     scene.send(rejected(orders["entry"]), canceled(orders["stop"]), canceled(orders["target"]))
     book = replace(scene.desk.book, execution=ExecutionSettings(), instruments=scene.desk.book.instruments[::-1])

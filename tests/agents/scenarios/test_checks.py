@@ -309,7 +309,7 @@ def test_each_order_of_a_style_passes_the_checks() -> None:
 
 
 def test_the_limit_of_a_style_is_within_the_collar() -> None:
-    scene = scene_with({"collar_last_bps": 50}, execution={"style": "limit", "offset_bps": 51, "max_chase_bps": 100})
+    scene = scene_with({"collar_last_bps": 50}, execution={"style": "limit", "offset_bps": 51})
     assert outcome(scene.send(wants(1, "long"))) == f"{COLLAR} collar_last_bps"
 
 

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import asdict, replace
 
 from quorum.agents.goals.exits import _function
-from quorum.agents.goals.moves import ANY_PRICE, NO_PRICE, Close, Move, OpenPosition, Reduce, Tighten
+from quorum.agents.goals.moves import ANY_PRICE, NO_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.schemas.base import Event
 from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.errors import BookError, StoppedError
@@ -22,13 +22,12 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from tests.agents.answers import accepted, canceled, filled, rejected, vote
-from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input, trade
+from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import fill_all, orders_in, refuse_all
 from tests.strategies.rules import rule_file
 
-TRAIL, ADD = {"trail_atr": 5}, {"add_every_atr": 1}
-PARTS = {"take_profits": [{"at_atr": 1, "close_pct": 25}, {"at_atr": 2, "close_pct": 50}]}
+TRAIL = {"trail_atr": 5}
 RULE = rule_file("return Want(bar.volume / 100, stop=bar.low - 9)")
 """Reads its size in percent from the volume."""
 
@@ -48,6 +47,10 @@ class Position(Scene):
     def at(self, price: float, **fields: Any) -> list[Event]:
         self.minute += 1
         return self.send(bar(self.minute, float(price), **fields))
+
+    def resized(self, percent: float, price: float = 100) -> list[Event]:
+        """Close a bar on which `RULE` wants this size, and keeps its stop."""
+        return self.at(price, low=99.0, volume=float(percent))
 
     def trade_at(self, price: float, **fields: Any) -> list[str]:
         """Close a bar, and let the venue carry out what is requested."""
@@ -92,15 +95,6 @@ def sent(answers: Iterable[Event]) -> list[str]:
         ({"break_even_atr": 0.01}, "BUY", [100.1], []),
         ({"max_hold_min": 2}, "BUY", [100], []),
         ({"max_hold_min": 2}, "BUY", [100] * 5, ["time exit 100"]),
-        (PARTS, "BUY", [101.99], []),
-        (PARTS, "BUY", [102, 100, 102.01], ["partial take profit 25"]),
-        (PARTS, "SELL", [98, 96, 90], ["partial take profit 25", "partial take profit 50"]),
-        (PARTS, "BUY", [105, 106], ["partial take profit 75"]),
-        (PARTS | ADD, "BUY", [102, 103], ["partial take profit 25"]),
-        (ADD, "BUY", [101.99], []),
-        (ADD, "BUY", [102, 103.99], ["stop 90", "entry 50"]),
-        (ADD | {"max_adds": 2}, "SELL", [98, 96, 94], ["stop 110", "entry 50"] * 2),
-        (ADD | TRAIL, "BUY", [102, 103], ["trailing stop 92", "stop 92", "entry 50", *["trailing stop 93"] * 2]),
     ],
 )
 def test_prices_in_orders_out(
@@ -117,7 +111,34 @@ def test_prices_in_orders_out(
 
 def test_the_desk_decides_at_the_first_close_that_reaches_a_level_and_at_no_high() -> None:
     bars = [bar(5 + i, close, 120.0, 99.0) for i, close in enumerate((100.0, 100.49, 100.5))]
-    assert [*map(Position(TRAIL | PARTS).is_quiet, bars)] == [True, True, False]
+    assert [*map(Position(TRAIL).is_quiet, bars)] == [True, True, False]
+
+
+# Levels in percent
+
+
+@pytest.mark.parametrize(
+    ("exits", "action", "levels"),
+    [
+        ({"stop_pct": 5}, "BUY", {"stop": 95}),
+        ({"stop_pct": 5}, "SELL", {"stop": 105}),
+        ({"stop_pct": 20}, "BUY", {"stop": 90}),
+        ({"take_profit_pct": 150}, "BUY", {"stop": 90, "target": 250}),
+        ({"take_profit_pct": 99}, "SELL", {"stop": 110, "target": 1}),
+        ({"take_profit_pct": 100}, "SELL", {"stop": 110}),
+    ],
+)
+def test_levels_in_percent_count_from_the_fill_and_the_nearest_stop_wins(
+    exits: dict[str, Any], action: str, levels: dict[str, int]
+) -> None:
+    orders = Position(exits, action).desk.listed[0].orders.protective.values()
+    assert {order.terms.role: order.level.price for order in orders if order.level} == levels
+
+
+def test_new_levels_leave_an_open_position_as_it_is_and_say_so() -> None:
+    position = Position({"stop_pct": 5})
+    answers = position.use(ExitSettings(stop_pct=1))
+    assert (only(AlertRaised, answers).severity, sent(answers + position.at(100))) == ("warning", [])
 
 
 # Replacing a stop
@@ -181,62 +202,55 @@ def test_a_vote_during_a_time_exit_does_not_enter_again() -> None:
 # Parts and adds
 
 
-def test_a_take_profit_cancels_the_rest_of_its_entry_and_counts_what_has_filled() -> None:
-    position = Position(PARTS, fills="40")
-    answers = position.at(102)
-    assert (sent(answers), cancels(answers)) == (["partial take profit 10"], {position.entry.id})
-
-
 def test_only_the_rest_of_a_part_is_requested_again() -> None:
-    position = Position(PARTS)
-    part = only(OrderRequested, position.at(102))
-    assert sent(position.send(filled(part, 102, "10"), canceled(part))) == ["partial take profit 15"]
+    position = Position({})
+    part = only(OrderRequested, position.resized(37.5))
+    assert sent(position.send(filled(part, 100, "10"), canceled(part))) == ["scale out 15"]
 
 
 def test_the_kill_switch_does_not_rely_on_a_partial_exit() -> None:
-    position = Position(PARTS)
-    part = only(OrderRequested, position.at(102))
+    position = Position({})
+    part = only(OrderRequested, position.resized(37.5))
     assert sent(position.command(KillSwitchPulled)) == ["exit 75"]
     assert sent(position.send(rejected(part))) == ["exit 25"]
 
 
 @pytest.mark.parametrize(("limit", "orders"), [(10, []), (11, ["stop 90", "entry 1"]), (17, ["stop 90", "entry 50"])])
 def test_an_add_gets_only_the_room_that_the_position_leaves(limit: float, orders: list[str]) -> None:
-    assert Position(ADD, max_position_pct=limit).trade_at(110) == orders
+    assert sent(Position({}, max_position_pct=limit).resized(75, 110)) == orders
 
 
 def test_a_stop_that_trades_cancels_an_add() -> None:
-    position = Position(ADD)
-    add = orders_in(position.at(102))["entry"]
+    position = Position({})
+    add = orders_in(position.resized(75))["entry"]
     assert add.id in cancels(position.send(filled(position.stop, 90, "1", 5)))
-
-
-def test_no_add_follows_a_vote_to_hold() -> None:
-    position = Position(ADD)
-    position.send(vote(4.5, "HOLD"))
-    assert sent(position.at(102)) == []
 
 
 @pytest.mark.parametrize(("is_stopped", "orders"), [(False, ["stop 90", "entry 50"]), (True, [])])
 def test_confirmation_counts_the_whole_position_and_lapses_with_it(orders: list[str], *, is_stopped: bool) -> None:
-    position = Position(ADD, confirm_above_notional=12_000)
-    asked = only(ConfirmationRequested, position.at(102))
+    position = Position({}, confirm_above_notional=12_000)
+    asked = only(ConfirmationRequested, position.resized(75))
     position.send(*[filled(position.stop, 90, "1", 5)] * is_stopped)
     assert sent(position.command(TradeConfirmed, confirmation=asked.id)) == orders
 
 
-def test_after_a_backlog_profits_are_taken_at_the_newest_close_and_the_stop_follows_the_best() -> None:
-    position = Position(TRAIL | PARTS)
+def test_after_a_backlog_the_stop_follows_the_best_close() -> None:
+    position = Position(TRAIL)
     position.send(backlog(4, 7))
-    assert [*map(position.trade_at, (101, 110, 102))] == [[], [], ["partial take profit 25", "trailing stop 100"]]
+    assert [*map(position.trade_at, (101, 110, 102))] == [[], [], ["trailing stop 100"]]
 
 
-def test_a_halted_book_manages_its_position_but_adds_nothing() -> None:
-    position = Position(TRAIL | PARTS | {"add_every_atr": 0.5, "max_hold_min": 3})
+def test_a_halted_book_manages_its_position() -> None:
+    position = Position(TRAIL | {"max_hold_min": 3})
     position.command(BookPaused)
     orders = [order for price in (101, 102, 102) for order in position.trade_at(price)]
-    assert orders == ["trailing stop 91", "partial take profit 25", "trailing stop 92", "time exit 75"]
-    assert only(TradeRejected, position.emitted).adds
+    assert orders == ["trailing stop 91", "trailing stop 92", "time exit 100"]
+
+
+def test_a_halted_book_adds_nothing() -> None:
+    position = Position({})
+    position.command(BookPaused)
+    assert only(TradeRejected, position.resized(75)).adds
 
 
 # A rule's changes
@@ -302,11 +316,8 @@ def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
 @pytest.mark.parametrize(
     ("exits", "strategy", "advice"),
     [
-        (TRAIL, {"stop_atr": None}, "set strategy.stop_atr"),
+        (TRAIL, {"stop_atr": None}, "set exits.stop_pct"),
         ({"trail_after_atr": 1}, {}, "no effect without a trailing stop"),
-        ({"take_profits": PARTS["take_profits"][::-1]}, {}, "rising"),
-        ({"take_profits": [{"at_atr": n, "close_pct": 50} for n in (1, 2)]}, {}, "less than 100"),
-        (PARTS, {"target_atr": 2}, "closes the position first"),
     ],
 )
 def test_contradictions_are_refused(exits: dict[str, Any], strategy: dict[str, Any], advice: str) -> None:
@@ -328,71 +339,10 @@ def own_exit(*moves: Move) -> AbstractContextManager[object]:
     return mock.patch("quorum.agents.goals.exits._function", lambda path: own if path == replaced else _function(path))
 
 
-def keeping(quantity: int | Decimal) -> Reduce:
-    return Reduce(ANY_PRICE, Decimal(quantity), "why")
-
-
 @pytest.mark.parametrize("move", [Tighten(ANY_PRICE, Decimal(95)), Close(ANY_PRICE, "why")])
 def test_no_order_has_an_unknown_kind_of_exit(move: Any) -> None:
     with own_exit(move._replace(kind="creeping")), pytest.raises(StoppedError, match="creeping"):
         Position(OWN).at(101)
-
-
-def test_a_refused_reduction_pauses_and_is_then_made_once() -> None:
-    with own_exit(keeping(75)):
-        position = Position(OWN | PARTS)
-        for second in range(5):
-            answers = position.send(trade(5 + second / 60, 101.0, second))
-            while orders := all_of(OrderRequested, answers):
-                answers = position.send(*map(rejected, orders))
-        assert [each.exit_kind for each in all_of(OrderRequested, position.emitted)].count("scale_out") == 3
-        position.minute += 1
-        assert [order for _ in range(4) for order in position.trade_at(101)] == ["scale out 25"]
-
-
-def test_a_reduction_closes_whole_lots_once_and_ends_the_adds() -> None:
-    with own_exit(keeping(Decimal(100) / 3)):
-        position = Position(OWN | ADD)
-        (order,), *later = map(position.trade_at, (100, 102, 104))
-    assert Decimal(order.split()[-1]) % make_book().instruments[0].lot_size == 0
-    assert (later, all_of(AlertRaised, position.emitted)) == ([[], []], [])
-
-
-@pytest.mark.parametrize(
-    ("keep", "order"), [(90, "partial take profit 25"), (50, "scale out 50"), (0, "scale out 100")]
-)
-def test_the_largest_reduction_wins(keep: int, order: str) -> None:
-    with own_exit(keeping(keep), keeping(95)):
-        assert Position(OWN | PARTS).trade_at(102) == [order]
-
-
-def test_a_reduction_that_is_done_leaves_prices_quiet() -> None:
-    with own_exit(keeping(75)):
-        position = Position(OWN)
-        assert position.trade_at(101) == ["scale out 25"]
-        assert all(position.is_quiet(trade(position.minute + n / 60, 101.0, n)) for n in range(1, 4))
-
-
-def test_a_reduction_waits_while_its_part_is_too_small_to_trade() -> None:
-    with own_exit(keeping(80)):
-        position = Position(OWN)
-        book = position.desk.book
-        position.use(book.exits, instruments=(replace(book.instruments[0], min_notional=Decimal(2_100)),))
-        assert [position.trade_at(price) for price in (104, 105)] == [[], ["scale out 20"]]
-
-
-@pytest.mark.parametrize("keep", [0, -1])
-def test_a_reduction_of_everything_is_a_close(keep: int) -> None:
-    def outcome(move: Move) -> object:
-        with own_exit(move):
-            position = Position(OWN)
-            return (
-                only(OrderRequested, position.at(102.0)),
-                position.desk.listed[0].goal,
-                position.desk.listed[0].signal,
-            )
-
-    assert outcome(keeping(keep)) == outcome(Close(ANY_PRICE, "why", kind="scale_out"))
 
 
 def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
@@ -403,4 +353,4 @@ def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
     before = {name: value for name, value in asdict(opened.managed).items() if isinstance(value, Decimal)}
     position.send(make_input(ActionTaken, 4.5, BTC, action="split", per_share=2.0))
     for name, value in before.items():
-        assert getattr(opened.managed, name) == (value * 2 if name in ("opening", "largest") else value / 2) != 0, name
+        assert getattr(opened.managed, name) == value / 2 != 0, name

@@ -13,8 +13,8 @@ from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.zones import zone_of
-from tests.agents.answers import expired, filled, wants
-from tests.agents.builders import BTC, at, bar, clock, confirm, minutes_of
+from tests.agents.answers import expired, wants
+from tests.agents.builders import BTC, at, bar, confirm, minutes_of
 from tests.agents.scenarios.test_checks import BTC_Y, outcome, scene_with
 from tests.agents.scene import only
 from tests.agents.trading import orders_in, scene_of, set_position
@@ -94,13 +94,12 @@ def test_a_resting_entry_expires_at_the_close_and_its_stop_does_not() -> None:
 
 
 @pytest.mark.parametrize("style", ["limit", "post_only"])
-def test_a_schedule_ends_at_the_close(style: str) -> None:
-    scene = scene_with(BRIEF, execution={"style": style, "then": "cross"})
-    child = orders_in(scene.send(wants(1, "long")))["entry"]
-    assert child.expires_at == at(3) - 1
-    scene.send(filled(child, 100.0, "5"), clock(2))
+def test_the_limit_of_a_style_ends_at_the_close(style: str) -> None:
+    scene = scene_with(BRIEF, execution={"style": style})
+    limit = orders_in(scene.send(wants(1, "long")))["entry"]
+    assert limit.expires_at == at(3) - 1
     scene.restart()
-    answers = scene.send(expired(child, 3))
+    answers = scene.send(expired(limit, 3), bar(3, 100.0))
     assert (outcome(answers), orders_in(answers)) == (CLOSED, {})
 
 

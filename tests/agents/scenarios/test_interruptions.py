@@ -13,9 +13,9 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, canceled, filled, wants
+from tests.agents.answers import accepted, filled, wants
 from tests.agents.builders import bar, clock, make_input, minutes_of, quote, rules
-from tests.agents.scenarios.test_exits import ADD, PARTS, TRAIL, Position, sent
+from tests.agents.scenarios.test_exits import TRAIL, Position, sent
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_running import WIDE, Stage
 from tests.agents.trading import orders_in, refuse_all, risk_scene, set_position
@@ -54,17 +54,17 @@ def test_only_free_margin_is_paid_out(target: str, limits: dict[str, Any], neede
 
 
 def test_a_lost_stop_halts_the_book_and_is_requested_until_the_venue_takes_it() -> None:
-    position = Position(ADD)
+    position = Position({})
     answers: list[Event] = [position.stop]
     for price in (103, 106):
         assert only(BreakerTripped, refuse(position, answers)).rule == "invariant"
-        answers = position.at(price)
+        answers = position.resized(50, price)
         assert sent(answers) == ["rule stop 90"]
         position.command(BookResumed)
         stop = only(OrderRequested, answers)
         assert stop.protects == position.entry.id
     position.send(accepted(stop))
-    assert position.trade_at(109) == ["stop 90", "entry 50"]
+    assert sent(position.resized(75, 109)) == ["stop 90", "entry 50"]
 
 
 def test_a_lost_stop_is_forgotten_with_its_position() -> None:
@@ -88,21 +88,12 @@ def test_a_collar_that_is_turned_on_reads_quotes() -> None:
 
 
 def test_exits_wait_for_an_atr_that_was_reset_under_their_entry() -> None:
-    stage = Stage(exits=TRAIL | PARTS | ADD, strategy={"stop_atr": 5}, features={"bar_s": 300})
+    stage = Stage(exits=TRAIL, strategy={"stop_atr": 5}, features={"bar_s": 300})
     stage.send(*(bar(m, 100.0, 102.0, 98.0, interval_s=300) for m in (5, 10, 15)))
     orders = orders_in(stage.send(wants(15, "long")))
     stage.change(15, features={"bar_s": 60})
     assert "not measured" in only(AlertRaised, stage.send(accepted(orders["stop"]), filled(orders["entry"], 100))).text
     assert [sent(stage.send(bar(m, 101.0, 102.0, 100.0))) for m in (16, 17, 18)] == [[], [], ["trailing stop 91"]]
-
-
-@pytest.mark.parametrize(("prices", "quantities"), [([102, 102], [15]), ([101], [15]), ([104, 104], [65])])
-def test_the_rest_of_a_failed_take_profit_is_taken_after_a_pause(prices: list[int], quantities: list[int]) -> None:
-    position = Position(PARTS)
-    part = only(OrderRequested, position.at(102))
-    refuse(position, position.send(filled(part, 102, "10"), canceled(part)))
-    found = [order for price in prices for order in position.trade_at(price)]
-    assert found == [f"partial take profit {quantity}" for quantity in quantities]
 
 
 def test_a_failed_scale_out_is_made_after_a_pause() -> None:

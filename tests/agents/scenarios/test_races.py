@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from quorum.agents.common.order import NOT_RESTING
 from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.events.decisions import Breaker, BreakerTripped, TradeRejected
+from quorum.schemas.events.decisions import Breaker, BreakerTripped, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
 from tests.agents.answers import accepted, canceled, filled, rejected, vote, wants
 from tests.agents.builders import BTC, ETH, bar, clock, make_book
 from tests.agents.scenarios.test_breaker_table import DAY, Stage
-from tests.agents.scenarios.test_exits import ADD, RULE, TRAIL, Position, sent
+from tests.agents.scenarios.test_exits import RULE, TRAIL, Position, sent
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import orders_in
 
@@ -80,23 +80,24 @@ def test_after_a_close_the_book_enters_again_unless_its_stop_came_first(*, is_st
 
 @pytest.mark.parametrize(("stopped", "left"), [("100", 0), ("30", 70)])
 def test_an_add_that_fills_after_the_stop_is_closed_at_once(stopped: str, left: int) -> None:
-    position = Position(ADD)
-    add = orders_in(position.at(102))["entry"]
+    position = Position({})
+    add = orders_in(position.resized(75))["entry"]
     position.send(filled(position.stop, 90, stopped, 5))
     position.restart()
     answers = position.send(filled(add, 95))
     assert only(OrderRequested, answers).quantity == 50
+    assert "wants long" not in only(TradeProposed, answers).reason
     while orders := all_of(OrderRequested, answers):
         answers = position.send(rejected(orders[0]))
-    assert len(position.trade_at(95) + position.trade_at(95)) == 1
+    assert len(position.trade_at(95, volume=0.0) + position.trade_at(95, volume=0.0)) == 1
     assert position.held() == left, "which the stop that has triggered goes on to close"
 
 
 def test_a_late_add_is_a_trade_of_its_own() -> None:
-    scene, stop = long_at_100(exits=ADD, rag={"min_weighted_win_rate": 0})
-    add = orders_in(scene.send(bar(5, 102.0)))["entry"]
+    scene, stop = long_at_100(RULE, rag={"min_weighted_win_rate": 0})
+    add = orders_in(scene.send(bar(5, 100.0, low=99.0, volume=100.0)))["entry"]
     scene.send(filled(only(OrderRequested, scene.send(filled(stop, 90, minutes=5), filled(add, 95))), 94))
-    assert [trade.pnl for trade in all_of(TradeClosed, scene.emitted)] == [-1000, -50]
+    assert [trade.pnl for trade in all_of(TradeClosed, scene.emitted)] == [-500, -50]
 
 
 def test_a_rules_add_that_the_venue_cancels_is_placed_again_once() -> None:

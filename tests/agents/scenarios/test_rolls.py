@@ -76,13 +76,6 @@ def test_a_liquidated_position_is_not_proposed_again() -> None:
     assert not rolled(answers + book.send(resume(book.due + 1), bar(book.due + 1, 100.0, key=FAR)))
 
 
-def test_a_profit_that_was_taken_is_not_rolled() -> None:
-    book = Rolling(exits={"take_profits": [{"at_atr": 1, "close_pct": 50}]})
-    part = only(OrderRequested, book.send(bar(book.due - 0.01, 103.0, key=NEAR)))
-    order = book.begin()
-    assert rolled(book.send(filled(part, 103, minutes=book.due), filled(order, 103, "1"))) == 1
-
-
 @pytest.mark.parametrize("is_answered", [False, True])
 def test_the_next_contract_waits_for_the_end_of_an_entry_in_the_old_one(is_answered: bool) -> None:
     book = Rolling()

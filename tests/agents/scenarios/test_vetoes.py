@@ -18,7 +18,6 @@ from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import expired, verdict
 from tests.agents.builders import BTC, backlog, bar, clock, confirm, news
 from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import fill_all
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book, rule_file
 
@@ -67,14 +66,14 @@ def test_a_person_is_asked_again_after_a_veto() -> None:
 
 
 @EITHER_VOTE
-def test_the_rest_of_a_limit_waits_for_the_vote_on_its_bar_before_it_crosses(action: str, count: int) -> None:
-    scene = scene_of(execution={"style": "limit", "steps": 1, "then": "cross"})
+def test_the_successor_of_an_unfilled_limit_waits_for_the_vote_on_its_bar(action: str, count: int) -> None:
+    scene = scene_of(execution={"style": "limit", "lifetime_s": 30})
     limit = only(OrderRequested, step(scene, 4))
-    answer(scene, step(scene, 5) + scene.send(expired(limit, 5)), action, 5.01)
+    answer(scene, scene.send(expired(limit, 4.5)) + step(scene, 5), action, 5.01)
     assert entries(scene) == 1 + count
 
 
-def test_a_schedule_that_starts_during_a_vote_is_not_proposed_again() -> None:
+def test_a_limit_entry_that_starts_during_a_vote_is_not_proposed_again() -> None:
     scene = scene_of(execution={"style": "limit"}, risk={"confirm_above_notional": 10})
     request = only(ConfirmationRequested, step(scene, 4))
     asked = scene.send(clock(5), confirm(5.001, request.id))
@@ -134,15 +133,6 @@ def test_a_question_that_is_still_with_the_screen_is_superseded_too() -> None:
     passed = scene.send(verdict(only(VerdictRequested, newer), "SELL", 5.002))
     assert only(ConsensusFailed, answer(scene, passed, "SELL", 5.003)).reason == "superseded"
     assert not all_of(VerdictRequested, answer(scene, older, "BUY", 5.03) + step(scene, 6))
-
-
-@EITHER_VOTE
-def test_an_add_on_a_gain_waits_for_the_vote_on_its_bar(action: str, count: int) -> None:
-    scene = scene_of(features={"atr": 2}, exits={"add_every_atr": 1, "max_adds": 1}, risk={"order_pct": 5})
-    for minute, close in enumerate((99, 100, 99, 100.1), 1):
-        fill_all(scene, step(scene, minute, close))
-    answer(scene, step(scene, 5, 103), action, 5.01)
-    assert entries(scene) == 1 + count
 
 
 def test_only_other_voters_or_another_method_drop_a_vote() -> None:

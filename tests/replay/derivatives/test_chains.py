@@ -191,12 +191,6 @@ def test_a_roll_does_not_wait_for_a_silent_contract_beyond_its_time_limit(
     assert [name for name, _ in found] == contracts
 
 
-def test_an_add_that_is_due_at_the_roll_is_made_in_the_next_contract(tmp_path: Path) -> None:
-    source = RULE.format(wants="Want(1, stop=50) if hour == 15 else last", reenters=True)
-    found = bought(tmp_path, source, 104, hour=19, exits={"add_every_atr": 2})
-    assert [name for name, _ in found] == [OLD, NEW, NEW]
-
-
 def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:
     (tmp_path / "level.txt").write_text("0")
     source = SOURCE.format(feature="close", answer="size + 0 * strength")

@@ -66,9 +66,14 @@ class Witness:
 
     def apply(self, entry: Event) -> list[Event]:
         """Apply the next journal entry."""
-        assert decode(encode(entry)) == entry
         with localcontext(HOSTILE):
             answers = step_or_vote(self.desk, entry)
+        self.check(entry, answers)
+        return answers
+
+    def check(self, entry: Event, answers: list[Event]) -> None:
+        """Check the answers to a journal entry that the desk has just applied, and its state."""
+        assert decode(encode(entry)) == entry
         with localcontext(EXACT):
             is_refused = any(isinstance(each, AlertRaised) and each.refuses for each in answers)
             if entry.id not in self._known_ids and not is_refused:
@@ -81,7 +86,6 @@ class Witness:
             self._check_working(is_decided=type(entry) is ClockTicked)
         working = (order for holding in self.desk.listed for order in holding.orders.working.values())
         assert self.desk.open_entries.keys() == {order.id for order in working if order.terms.role == "entry"}
-        return answers
 
     def change(self, entry: Event, book: Book) -> list[Event]:
         """Continue with a desk that has other settings, as if the last journal entry had asked for them."""

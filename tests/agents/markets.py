@@ -1,9 +1,9 @@
-"""Random markets and books, with several instruments and feeds, gaps, late bars, jumps and extreme prices."""
+"""Random market data, with several instruments and feeds, gaps, late bars, jumps and extreme prices."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple
 
 import numpy as np
 from hypothesis import strategies as st
@@ -11,8 +11,6 @@ from hypothesis import strategies as st
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.breakers import BREAKERS, Reset
-from quorum.schemas.events.decisions import BreakerAction
 from tests.agents.builders import T0, make_book
 
 NAMES = ("BTC/USDT@x", "ETH/USDT@x", "SOL/USDT@y")
@@ -80,11 +78,6 @@ class Market(NamedTuple):
         return opened_at, opened_at + interval_ns, row
 
 
-def part(frame: Frame, lo: int, hi: int) -> Frame:
-    """Return rows [lo, hi) of a frame."""
-    return frame.cut(lo, hi)
-
-
 def frame_of(events: Iterable[Event], instruments: tuple[str, ...]) -> Frame:
     """Join market events into one frame, which stores only ids chosen by a producer."""
     rows = [Frame.of_events([event], instruments) for event in events]
@@ -103,70 +96,4 @@ def markets(draw: st.DrawFn, max_rows: int = 120) -> Market:
         rows=draw(st.integers(1, max_rows)),
         kinds=tuple(sorted(kinds)),
         roughness=draw(st.integers(0, 3)),
-    )
-
-
-@st.composite
-def books(draw: st.DrawFn, market: Market) -> Book:
-    """Draw a book for a market, with strict limits and short intervals so that every rule takes effect."""
-
-    def maybe(*values: float) -> float | None:
-        return draw(st.sampled_from([None, None, *values]))
-
-    models = draw(st.sampled_from([0, 1, 3]))
-    agree = draw(st.integers(1, models or 1))
-    screen = draw(st.sampled_from(["", "outside", "voter"])) if models > 1 else ""
-    analysts: dict[str, Any] = {"every_min": draw(st.sampled_from([1, 5])), "news_cooldown_s": 30, "deadline_s": 60}
-    if screen:
-        agree = min(max(agree, 2), 2 if screen == "outside" else models)
-        analysts |= {"screen": "m2", "models": ["m0", "m1"] if screen == "outside" else ["m0", "m1", "m2"]}
-    mode = draw(st.sampled_from(["consensus", "override", "advisory"])) if models else "advisory"
-    breakers: dict[str, object] = {
-        "max_drawdown_pct": maybe(0.5, 5.0),
-        "max_daily_loss_pct": maybe(0.3),
-        "max_losing_streak": maybe(1, 2),
-        "flash_move_pct": maybe(1.0),
-        "max_failed_votes": maybe(1),
-        "cooldown_min": 5,
-        "max_move_pct": maybe(2.0),
-        "max_rolling_loss_pct": maybe(0.3),
-        "max_spread_bps": maybe(5.0),
-        "max_slippage_bps": maybe(20.0),
-    }
-    rules = [rule for rule, row in BREAKERS.items() if breakers.get(row.setting)]
-    breakers["actions"] = {rule: draw(st.sampled_from(get_args(BreakerAction))) for rule in rules}
-    breakers["resets"] = {rule: draw(st.sampled_from(get_args(Reset))) for rule in rules}
-    return market.book(
-        models=models,
-        mark_every_min=draw(st.sampled_from([1, 30])),
-        analysts=analysts,
-        consensus={
-            "agree": agree,
-            "fallback": draw(st.sampled_from(["", "m0"][:models])),
-            "weights": draw(st.sampled_from(["equal", "accuracy"])),
-            "calibrate": draw(st.booleans()),
-            "prior_outcomes": draw(st.sampled_from([1, 20])),
-            "disagreement_alert_min": maybe(1, 30),
-        }
-        if models
-        else {},
-        strategy={
-            "mode": mode,
-            "rule": draw(st.sampled_from(["ema_cross", "none"])),
-            "bias_ttl_min": draw(st.sampled_from([3, 60])),
-            "hold_exits": draw(st.booleans()),
-            "stop_atr": maybe(1.0),
-            "target_atr": maybe(2.0),
-        },
-        risk={
-            "sizing": draw(st.sampled_from(["fixed_fraction", "volatility", "risk_per_trade", "kelly"])),
-            "min_kelly_trades": 2,
-            "order_pct": draw(st.sampled_from([10.0, 60.0])),
-            "max_position_pct": draw(st.sampled_from([25.0, 90.0])),
-            "max_exposure_pct": draw(st.sampled_from([30.0, 150.0])),
-            "max_orders_per_day": maybe(2),
-            "confirm_above_notional": maybe(100.0, 8_000.0),
-            "max_price_age_s": draw(st.sampled_from([1, 300, 100_000])),
-        },
-        breakers=breakers,
     )

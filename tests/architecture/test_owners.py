@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from quorum.agents.state import memory, rollout, texts, trading, voting
-from tests.fuzz.mixed_books import case_of
-from tests.fuzz.mixed_host import Host
+from tests.simulation.live import LiveHost
+from tests.simulation.options import mixed_options, scenario_with
 
 OWNED: dict[str, tuple[type, ...]] = {
     "ingestion": (trading.Market, texts.Texts, texts.SeenText, texts.ComparedText),
@@ -52,7 +52,7 @@ def trespasses(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_only_its_owner_writes_a_record(seed: int, trespasses: set[str]) -> None:
-    Host(case_of(seed)).run()
+    LiveHost(scenario_with(seed, mixed_options(seed, "restarts"))).run()
     assert trespasses == set()
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from benchmarks import hostile
+from tests.simulation import harness
 from tests.simulation.accounts import Violation
 
 pytestmark = pytest.mark.nightly
@@ -14,7 +15,7 @@ def test_a_violation_is_printed_with_its_seed_and_event_log(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(
-        hostile, "violations", lambda _, events: [Violation("planted", events[9].observed_at, "X", "y")]
+        harness, "violations", lambda _, events: [Violation("planted", events[9].observed_at, "X", "y")]
     )
     monkeypatch.setattr("sys.argv", ["hostile", "--seed", "7", "--runs", "1", "--show"])
     with pytest.raises(SystemExit, match="1"):
@@ -29,6 +30,6 @@ def test_a_run_that_raises_is_reported_as_a_violation(monkeypatch: pytest.Monkey
     def fail(scenario: object) -> None:
         raise RuntimeError("out of money")
 
-    monkeypatch.setattr(hostile, "run", fail)
-    _, [violation] = hostile.check_seed(7, edits=False)
+    monkeypatch.setattr(harness, "run", fail)
+    _, [violation] = harness.check_seed(7)
     assert (violation.kind, violation.text) == ("raised", "RuntimeError: out of money")

@@ -35,7 +35,8 @@ from tests.architecture.tree import ROOT
 from tests.patience import cpu_limit
 from tests.schemas.numbers import NUMBERS_OF_A_BOOK
 from tests.simulation.checker import violations
-from tests.simulation.hostile import MODELS, Scenario, run, scenario_of
+from tests.simulation.harness import run
+from tests.simulation.hostile import MODELS, Scenario, scenario_of
 
 LONGEST_S, LONGEST_REPLAY_S = 2.0, 20.0
 MAX_BYTES = 1_000_000_000

@@ -18,15 +18,17 @@ from quorum.streams.ops.topic_watcher import KafkaFollower
 from tests.integration.test_status import wait_for_leaders
 from tests.patience import PATIENCE_S
 from tests.reports.timeline.test_state import filled
-from tests.simulation.changing import SimulatedRun
-from tests.simulation.test_changing import run_of
+from tests.simulation.harness import (
+    with_changes,
+)
+from tests.simulation.hostile import Run
 
 pytestmark = pytest.mark.nightly
 
 YEAR_S = 365 * 86_400
 
 
-def publish(kafka: Kafka, run: SimulatedRun) -> None:
+def publish(kafka: Kafka, run: Run) -> None:
     """Write a simulated session to the topics, as sequencer and desk did long ago."""
     wait_for_leaders(kafka)
     producer, book, read = (
@@ -50,7 +52,9 @@ def publish(kafka: Kafka, run: SimulatedRun) -> None:
 def test_a_window_has_the_positions_orders_and_halts_from_before_it(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run = max(map(run_of, range(4)), key=lambda each: sum(PAPER_FILLS in TOPICS_OF[type(e)] for e in each.journal))
+    run = max(
+        map(with_changes, range(4)), key=lambda each: sum(PAPER_FILLS in TOPICS_OF[type(e)] for e in each.journal)
+    )
     expected = filled(run)
     publish(kafka, run)
     busy = [entry.seq for entry in run.journal if expected.state_at(entry.seq).orders]

@@ -18,7 +18,9 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled
 from tests.simulation.checker import violations
-from tests.simulation.hostile import START, Observer, RandomModels, Row, frame_of, merged
+from tests.simulation.harness import Observer, merged
+from tests.simulation.hostile import START, Row, frame_of
+from tests.simulation.outside import RandomModels
 from tests.strategies.rules import rule_book, rule_file
 
 CASH = 100_000

@@ -41,7 +41,8 @@ from tests.replay.venue import (
     trade,
 )
 from tests.simulation.checker import violations
-from tests.simulation.hostile import START, Row, Run, Scenario, run
+from tests.simulation.harness import run
+from tests.simulation.hostile import START, Row, Run, Scenario
 from tests.simulation.hostile import frame_of as market_of
 
 DOWN = "100 100 80 80"

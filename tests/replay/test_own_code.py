@@ -28,11 +28,10 @@ from quorum.streams.desk.bookhost import BookHost
 from tests.agents.builders import at, bar
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.fuzz.mixed_books import Case
-from tests.fuzz.mixed_host import Host
 from tests.replay.archives import archive
 from tests.replay.forging import seal
-from tests.simulation.hostile import Scenario
+from tests.simulation.hostile import Run, Scenario
+from tests.simulation.live import LiveHost
 
 COIN = "A/USD@x"
 CLOSES = [100.0 + day % 5 for day in range(40)]
@@ -90,9 +89,9 @@ def traded(file: Path, kind: str = "replay") -> Path:
         assert not result.code, result
         return run
     bars = [bar(1440 * day, x, key=COIN, interval_s=86_400, volume=1e6) for day, x in enumerate(CLOSES, 1)]
-    host = Host(Case(Scenario(0, book := load_book(file), Frame.of_events(bars, (COIN,)), [])))
-    host.run()
-    write_session(run, book, reversed({each.seq: each for each in reversed(host.events)}.values()))
+    book = load_book(file)
+    session = Scenario(0, book, Frame.of_events(bars, (COIN,)))
+    write_session(run, book, Run(session, LiveHost(session).run()).journal)
     return run
 
 

@@ -25,9 +25,9 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
 from quorum.storage import log, spool
 from quorum.storage.rundir import BOOK, RunDir
-from tests.fuzz.mixed_books import case_of
-from tests.fuzz.mixed_host import Host
 from tests.replay.fake_run import START, FakeRun, book_of
+from tests.simulation.live import LiveHost
+from tests.simulation.options import mixed_options, scenario_with
 
 BTC = "BTC/USD@x"
 
@@ -73,16 +73,16 @@ def test_the_standard_library_reads_any_text_back(rows: list[list[str]]) -> None
 
 def write_followed(number: int, root: Path) -> None:
     """Write the folder of a mixed book as a replay does."""
-    (host := Host(case := case_of(number))).run()
-    written, prices, seq = log.FileLog(root), PriceSampler(case.book), 0
-    (root / BOOK).write_bytes(encode(case.book))
+    scenario = scenario_with(number, mixed_options(number, "restarts"))
+    written, prices, seq = log.FileLog(root), PriceSampler(scenario.book), 0
+    (root / BOOK).write_bytes(encode(scenario.book))
     followed = Tally(run := RunDir(root), run.book())
     written.follow = followed.follow
-    for event in host.events:
+    for event in LiveHost(scenario).run():
         (written.journal if event.seq > seq else written.derived)(event)
         seq = event.seq
     written.close()
-    prices.process(case.scenario.frame, len(case.scenario.frame))
+    prices.process(scenario.frame, len(scenario.frame))
     finish(root, {}, written=written, tally=followed, prices=prices.write(root / "prices.parquet"))
 
 

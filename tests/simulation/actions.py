@@ -50,8 +50,7 @@ def with_actions(scenario: Scenario) -> Scenario:
             for later in rows[rows > row]:
                 prices = frame.values[later, : {BAR: 4, QUOTE: 2, TRADE: 1}[frame.kind[later]]]
                 prices[:] = [walk.on_tick(each * factor) for each in prices]
-    commands = sorted([*scenario.commands, *actions.values()], key=lambda event: event.observed_at)
-    return scenario._replace(frame=frame, commands=commands)
+    return scenario._replace(frame=frame, inputs=[*scenario.inputs, *actions.values()])
 
 
 class Action:

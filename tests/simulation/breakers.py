@@ -10,6 +10,7 @@ from typing import Any, get_args
 
 from msgspec.structs import replace
 
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerAction, BreakerReset, BreakerTripped
@@ -43,7 +44,7 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
     actions: dict[tuple[str, str], str] = {}
     held: dict[str, Decimal] = {}
     exits: dict[str, str] = {}
-    refused: set[str] = set()  # the venue ended an exit, so the book may wait for the next bar
+    retry_at: dict[str, int] = {}  # the venue has ended an exit, so the book may wait a minute
 
     def is_under(action: str, name: str) -> bool:
         return any(key in (name, run.scenario.book.name) for (_, key), each in actions.items() if each == action)
@@ -62,7 +63,6 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
                     held[event.key] = event.quantity
                 case OrderRequested(role="exit"):
                     exits[event.id] = event.key
-                    refused.discard(event.key)
                 case OrderFilled(leaves_quantity=0):
                     exits.pop(event.order, None)
                 case OrderFilled() if event.order in stops:
@@ -70,9 +70,10 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
                 case OrderCanceled() | OrderExpired() | OrderRejected() if event.order in stops:
                     exits.pop(event.order, None)
                 case OrderCanceled() | OrderExpired() | OrderRejected() if event.order in exits:
-                    refused.add(exits.pop(event.order))
+                    retry_at[exits.pop(event.order)] = event.observed_at + NS_PER_MIN
         for name, quantity in held.items():
-            if quantity and is_under("close", name) and name not in (*exits.values(), *refused):
+            may_wait = events[0].observed_at <= retry_at.get(name, 0)
+            if quantity and is_under("close", name) and name not in exits.values() and not may_wait:
                 yield Violation("not closing", events[0].observed_at, name, f"{quantity} are held without an exit")
 
 

@@ -12,8 +12,8 @@ Limits, checked at each fill that opens or increases a position:
   stand in for the latest, and so may a later one whose position is held.
 - In another currency, a position counts at the rate known at the approval.
 
-Other modules: `protection` checks stops, `intents` missing proposals, `freshness` old prices, `entries` child orders
-and routing. This one also checks breakers, orders and accounts.
+Other modules: `protection` checks stops, `intents` missing proposals, `refusals` the reasons of rejections,
+`freshness` old prices, and `entries` limit orders and routing. This one also checks breakers, orders and accounts.
 Venue time is a fill's `occurred_at`; a decision of the book at `t` reaches the venue at `t` + latency.
 """
 
@@ -29,6 +29,7 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import (
@@ -43,6 +44,7 @@ from quorum.schemas.events.decisions import (
     BreakerReset,
     BreakerTripped,
     ConfirmationRequested,
+    ConsensusReached,
     StopApproved,
     TradeApproved,
 )
@@ -60,7 +62,7 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation
 from tests.simulation.actions import Action
-from tests.simulation.entries import Entries
+from tests.simulation.entries import wrong_entries
 from tests.simulation.exits import mismanaged
 from tests.simulation.freshness import Freshness
 from tests.simulation.intents import Intents
@@ -68,6 +70,7 @@ from tests.simulation.orders import Decision, End, Order
 from tests.simulation.portfolios import Weights
 from tests.simulation.pretrade import faults
 from tests.simulation.protection import unprotected
+from tests.simulation.refusals import LossLimits, false_refusals
 
 EXACT = Context(prec=80)
 SLACK = 1 + Decimal("1e-9")
@@ -90,12 +93,7 @@ class Halt:
 
 def violations(book: Book, events: Iterable[Event]) -> list[Violation]:
     """Return the violations of a run. `events` are all of its events, with market data, in journal order."""
-    with localcontext(EXACT):
-        checker, events = Checker(book), list(events)
-        checker.bars = {(each.key, each.occurred_at): each for each in events if isinstance(each, BarClosed)}
-        for event in events:
-            checker.process(event)
-        return checker.close()
+    return Checker(book).violations(list(events))
 
 
 class Checker:
@@ -109,25 +107,23 @@ class Checker:
         self.halts: list[Halt] = []
         self.found: list[Violation] = []
         self.bars: dict[tuple[str, int], BarClosed] = {}
-        """Bars by instrument and end, as far as they are known: a fill may be journaled before its bar."""
-        self.gain_adds: set[str] = set()
-        """Proposals of the adds that `max_adds` counts."""
+        """Bars by instrument and end. A fill may be journaled before its bar."""
         self.turned_at: dict[str, int] = {}
         """By instrument, the journal entry at which the strategy has last changed sides."""
         self.has_one_size = book.strategy.rule in ("ema_cross", "none")
         """Whether the strategy only ever asks for a full position."""
         self._intents = Intents(book)
         self._freshness = Freshness()
-        self._entries = Entries(book)
+        self._loss_limits = LossLimits(book)
         self._weights = Weights(self) if book.has_portfolio else None
-        self._shortable = {instrument.id: instrument.shortable for instrument in book.instruments}
         self.limits: dict[str, Decimal | None] = {
             name: None if value is None else Decimal(repr(float(value)))
             for name, value in msgspec.structs.asdict(book.risk).items()
-            if not isinstance(value, dict | tuple | str)
+            if not isinstance(value, dict | tuple | str | Code)
         }
         self._most = self.limits | {name: Decimal(repr(most)) for name, most in book.risk.may_rise_to.items()}
         self._market: list[Event] = []
+        self.last_market_event: dict[str, Event] = {}
         self.decisions: dict[str, Decision] = {}
         self._sized_by: dict[str, Decision] = {}
         self._latest: Decision | None = None
@@ -141,6 +137,9 @@ class Checker:
         """By proposal, the confirmations that no approval has used."""
         self.asking: dict[tuple[str, str], int] = {}
         """By rule and key, the journal entry since which a breaker asks for confirmation."""
+        self.put_to_person: set[str] = set()
+        """The proposals for which a confirmation was requested."""
+        self.votes: dict[str, ConsensusReached] = {}
         self._requests: dict[str, TradeRequested] = {}
         self._realised = ZERO
         self._fills = self._now = 0
@@ -151,7 +150,8 @@ class Checker:
             BreakerTripped: lambda event: self._halt(event.rule, event),
             BreakerReset: lambda event: self._lift((event.rule,), event),
             RulesChanged: self._on_rules,
-            ConfirmationRequested: lambda event: self._asked.update({event.id: event}),
+            ConfirmationRequested: self._on_asked,
+            ConsensusReached: lambda event: self.votes.update({event.instrument: event}),
             TradeConfirmed: self._on_confirmed,
             TradeRequested: lambda event: self._requests.update({event.id: event}),
             TradeApproved: self._on_approved,
@@ -169,13 +169,22 @@ class Checker:
             EquityMarked: self._on_marked,
         }
 
+    def violations(self, events: list[Event]) -> list[Violation]:
+        """Process all events of a run, and return its violations."""
+        self.bars = {(each.key, each.occurred_at): each for each in events if isinstance(each, BarClosed)}
+        with localcontext(EXACT):
+            for event in events:
+                self.process(event)
+            self._check_protection()
+        found = [*self.found, *self._intents.found, *self._freshness.found]
+        return sorted(found, key=lambda violation: violation.at)
+
     def process(self, event: Event) -> None:
         """Process one event."""
         self._now = event.observed_at
         if isinstance(event, MARKET):
             self._market.append(event)
-            if isinstance(event, BarClosed):
-                self.bars[event.key, event.occurred_at] = event
+            self.last_market_event[event.key] = event
             self.accounts.reprice(event)
         else:
             handle = self._handlers.get(type(event))
@@ -183,22 +192,23 @@ class Checker:
                 handle(event)
         self._intents.process(event, self)
         self._freshness.process(event, self)
-        self._entries.process(event, self)
-        self.found += [Violation("pre-trade", self._now, event.key, text) for text in faults(event, self)]
-        for text in self._weights.faults(event) if self._weights else ():
-            self._report("weights", event, event.key, text)
-        for text in mismanaged(event, self):
-            self._report("exits", event, event.key, text)
+        self._report_all("entry", event, wrong_entries(event, self))
+        self._report_all("false refusal", event, false_refusals(event, self))
+        self._report_all("false alarm", event, self._loss_limits.faults(event, self))
+        self._report_all("pre-trade", event, faults(event, self))
+        self._report_all("exits", event, mismanaged(event, self))
+        if self._weights:
+            self._report_all("weights", event, self._weights.faults(event))
 
-    def close(self) -> list[Violation]:
-        """Return all violations after the last event."""
+    def _check_protection(self) -> None:
         orders = list(self.orders.values())
         for instrument in self.book.instruments:
-            self.found += unprotected(
-                self.book, instrument, orders, self._market, self.halts, self._restated.get(instrument.id)
-            )
-        self.found += self._intents.found + self._freshness.found + self._entries.found
-        return sorted(self.found, key=lambda violation: violation.at)
+            restated = self._restated.get(instrument.id)
+            self.found += unprotected(self.book, instrument, orders, self._market, self.halts, restated)
+
+    def _report_all(self, kind: str, event: Event, texts: Iterable[str]) -> None:
+        for text in texts:
+            self._report(kind, event, event.key, text)
 
     def _report(self, kind: str, event: Event, instrument: str, text: str) -> None:
         self.found.append(Violation(kind, event.observed_at, instrument, text))
@@ -217,11 +227,13 @@ class Checker:
         return request.instrument if request and request.target == "flat" and not request.needs_confirmation else ""
 
     def is_busy(self, instrument: str) -> bool:
-        """Return whether an instrument has a working entry or exit, or a schedule that is still running."""
-        if self._entries.is_running(instrument, self._now):
-            return True
+        """Return whether an instrument has a working entry or exit."""
         roles = ("entry", "exit")
         return any(order.left and order.request.role in roles for order in self._orders_on(instrument))
+
+    def price_age_s(self, instrument: str) -> float:
+        """Return the age of an instrument's last price, in seconds of trading time."""
+        return self._freshness.age_s(self.book, instrument, self._now)
 
     def is_catching_up(self) -> bool:
         """Return whether the book works through a backlog, in which it follows no target."""
@@ -230,9 +242,8 @@ class Checker:
     def is_spent(self) -> bool:
         """Return whether no entry can be approved: the daily limit is reached, or equity is not positive."""
         most = self.limits["max_orders_per_day"]
-        return (
-            most is not None and self._approved_today[self._now // NS_PER_DAY] >= most
-        ) or self.accounts.equity() <= 0
+        is_used_up = most is not None and self._approved_today[self._now // NS_PER_DAY] >= most
+        return is_used_up or self.accounts.equity() <= 0
 
     def traded_at(self, fill: OrderFilled) -> int:
         """Return the latest time of a fill's trade. A bar ends just before the time that it and its fills carry."""
@@ -269,6 +280,10 @@ class Checker:
 
     # Approvals and orders
 
+    def _on_asked(self, event: ConfirmationRequested) -> None:
+        self._asked[event.id] = event
+        self.put_to_person.add(event.proposal)
+
     def _on_confirmed(self, event: TradeConfirmed) -> None:
         if (asked := self._asked.pop(event.confirmation, None)) and event.observed_at < asked.expires_at:
             self._confirmed[asked.proposal] = asked
@@ -280,7 +295,7 @@ class Checker:
         self.decisions[approval.id] = decision
         if approval.reduce_only:
             return
-        self._latest, decision.continues = decision, self._entries.continued_by(decision, self)
+        self._latest = decision
         self._approved_today[approval.observed_at // NS_PER_DAY] += 1
         most = self.limits["max_orders_per_day"]
         count = self._approved_today[approval.observed_at // NS_PER_DAY]
@@ -288,8 +303,7 @@ class Checker:
             self._report(
                 "orders a day", approval, approval.instrument, f"approved entry {count} of a day that has {most}"
             )
-        if not decision.continues:
-            self._check_consent(approval)
+        self._check_consent(approval)
 
     def _check_consent(self, approval: TradeApproved) -> None:
         name, most = approval.instrument, self.limits["confirm_above_notional"]
@@ -312,6 +326,7 @@ class Checker:
         others = self._orders_on(name)
         exits = [order for order in others if order.request.role == "exit" and order.left]
         order = Order(request, decision, self.accounts.quantity[name], request.observed_at + self.latency_ns, exits)
+        order.may_short = any(each.id == name and each.shortable for each in self.book.instruments)
         self.orders[request.id] = order
         if request.role == "exit":
             for other in others:
@@ -331,10 +346,6 @@ class Checker:
             approved = f"{decision.approval.side} {decision.approval.quantity}"
             text = f"asked to {request.side} {asked} where {approved} was approved"
             self._report("beyond approval", request, name, text)
-        elif decision.continues:
-            parts = [other for other in siblings if other.first is decision.continues]
-            if sum((x.filled - x.covered + x.left for x in parts), request.quantity) > parts[0].request.quantity:
-                self._report("beyond approval", request, name, "a schedule asks for more than its first order")
         order.rungs = [other for other in siblings if other.left and other.request.side == request.side]
         order.widest = next((other.widest for other in siblings if other.decision is decision), None)
         for other in order.rungs:
@@ -386,7 +397,7 @@ class Checker:
         if request.reduce_only:
             self._report("reduce-only", fill, name, f"a reduce-only {request.role} took {before} to {after}")
             return
-        if after < 0 and not self._shortable[name]:
+        if after < 0 and not order.may_short:
             self._report("short", fill, name, f"went short {after}, which the instrument does not allow")
         worth = abs(after) * fill.price * self.accounts.units[name]
         if request.max_notional is not None and worth > request.max_notional * SLACK:
@@ -442,7 +453,7 @@ class Checker:
         if order.cancel_at is not None and over > order.cancel_at:
             self._report("filled after cancel", fill, name, "opened after the order's cancel took effect")
         for other in self.orders.values():
-            stops = other.request.protects == request.id or other.first is order.first
+            stops = other.request.protects == request.id or other.decision is order.decision
             if other.request.role == "stop" and stops and other.fills and over > other.fills[0].observed_at:
                 self._report("opened after its stop", fill, name, "opened though the entry's own stop had traded")
 

@@ -10,11 +10,13 @@ from typing import Any
 import msgspec
 
 from quorum.schemas.book.book import Book, Instrument, settings_of
-from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from tests.simulation.hostile import MODELS, random_exits
+from tests.simulation.own_files import RISK_FILES, RULES
 
+SPARE = Instrument(id="SPARE/USD@x", tick_size=Decimal("0.01"))
+"""Instrument without market data, which may be added to a book and removed."""
 Settings = dict[str, Any]
 Edit = Callable[[Random, Settings, Sequence[Instrument]], object]
 """Edits settings in place, in the form of the book's file. The instruments are those that may be added."""
@@ -25,6 +27,11 @@ ONE_OF: dict[str, tuple[Any, ...]] = {
     "risk.max_order_notional": (None, 2_000.0),
     "risk.max_orders_per_day": (None, None, 1, 20),
     "risk.confirm_above_notional": (None, None, 1_000.0),
+    "risk.code": (None, msgspec.to_builtins(RISK_FILES[0])),
+    "risk.hours": ({}, {"x": {"sessions": ["01:00-03:00"]}}),
+    "risk.manual_trades": (True, False),
+    "breakers.max_rolling_loss_pct": (None, 1.0),
+    "breakers.max_move_pct": (None, 3.0),
     "breakers.max_drawdown_pct": (None, None, 5.0, 20.0),
     "breakers.max_daily_loss_pct": (None, 0.5, 2.0),
     "breakers.max_losing_streak": (None, 2),
@@ -50,6 +57,9 @@ ONE_OF: dict[str, tuple[Any, ...]] = {
     "analysts.every_min": (1, 5, 15),
     "consensus.weights": ("equal", "accuracy"),
     "consensus.calibrate": (True, False),
+    "execution.style": ("market", "limit", "post_only"),
+    "rag": (None, {"min_similar_trades": 2}),
+    "rollout": ({},),
     "mark_every_min": (1, 7, 60),
     "currency": ("USD", "USDT"),
     "venue.latency_ms": (0, 100, 5_000, 60_000),
@@ -59,20 +69,6 @@ ONE_OF: dict[str, tuple[Any, ...]] = {
 }
 """Possible values by the path of the setting."""
 FACTORS = (Decimal("0.01"), Decimal("0.1"), Decimal("0.3"), Decimal(3), Decimal(10))
-RULE = """
-from quorum import Want, rule
-from quorum.indicators import across, ema
-
-@rule
-def {name}(bar, last, mean={mean}):
-    side = 1.0 if bar.close > {level} else -1.0
-    return Want(side * 0.5, {terms})
-"""
-RULES = (
-    Code.of("a.py", RULE.format(name="a", mean="ema(3)", level="mean", terms="limit=bar.close")),
-    Code.of("a.py", RULE.format(name="a", mean="ema(2).every('5m')", level="mean", terms="minutes=3")),
-    Code.of("b.py", RULE.format(name="b", mean="ema(3), means=across(ema(3))", level="mean", terms="")),
-)
 
 
 def _set(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
@@ -82,7 +78,7 @@ def _set(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
 
 
 def _rule(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
-    book["strategy"]["rule"] = random.choice(("ema_cross", "ema_cross", *RULES))
+    book["strategy"]["rule"] = random.choice(("ema_cross", "ema_cross", *RULES[:3]))
 
 
 def _exits(random: Random, book: Settings, _: Sequence[Instrument]) -> None:

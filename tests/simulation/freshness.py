@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING
 
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import QuestionAsked
@@ -39,12 +41,18 @@ class Freshness:
                 late_s = (event.occurred_at - order.expires_at) / NS_PER_S
                 self._report("filled after expiry", event, order.instrument, f"filled {late_s:g} s after its time")
 
+    def age_s(self, book: Book, instrument: str, now: int) -> float:
+        """Return the age of an instrument's last price, in seconds of trading time; infinite if it has none."""
+        if instrument not in self._priced_at:
+            return inf
+        return trading_time(book, self._priced_at[instrument], now) / NS_PER_S
+
     def _check_entry(self, entry: OrderRequested, checker: Checker) -> None:
         name, now = entry.instrument, entry.observed_at
         if now < self.old_until:
             behind_s = (self.old_until - now) / NS_PER_S
             self._report("entry on a backlog", entry, name, f"decided {behind_s:g} s before the book had caught up")
-        age_s = trading_time(checker.book, self._priced_at.get(name, 0), now) / NS_PER_S
+        age_s = self.age_s(checker.book, name, now)
         most_s = checker.limits["max_price_age_s"]
         if most_s is not None and age_s > most_s:
             self._report("old price", entry, name, f"the price was {age_s:g} s old; the limit is {most_s}")

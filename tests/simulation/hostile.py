@@ -1,50 +1,42 @@
-"""Generate hostile markets and books from seeds, and replay them; `checker` judges the results.
+"""Generates hostile markets and books from seeds. `harness` runs them, and `checker` judges the results.
 
 They include gaps, crashes, trading halts, thin volume, absurd votes, late data and erratic operators.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
+from itertools import groupby
 from math import exp, floor, log10
+from operator import attrgetter
 from random import Random
 from typing import Any, NamedTuple
 
+import msgspec
 import numpy as np
 from msgspec.structs import replace
 
 from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.common.money import FINEST_TICK
-from quorum.agents.settings import started
-from quorum.agents.step import step
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.ports import Gateway
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.costs import Fees
-from quorum.schemas.book.execution import ExecutionSettings, Style
+from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.events.control import (
     BacklogFound,
     BookPaused,
     BookResumed,
-    ClockTicked,
+    Command,
     KillSwitchPulled,
     RulesChanged,
-    TradeConfirmed,
-    TradeDeclined,
     TradeRequested,
     TradeWithdrawn,
 )
-from quorum.schemas.events.decisions import ConfirmationRequested
-from quorum.schemas.events.verdicts import PORTFOLIO, Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.schemas.topics import TOPICS
-from quorum.strategies.host.host import Host
 from tests.strategies.rules import rule_file
 
 START = 19_723 * NS_PER_DAY  # 2024-01-01
@@ -54,14 +46,7 @@ SIZING_BY_EMA = {1: "fixed_fraction", 2: "kelly", 3: "risk_per_trade", 5: "volat
 CHANGED = ("order_pct", "max_position_pct", "max_exposure_pct")
 """Risk limits that operators change during a run."""
 LATENCIES_MS = (0, 0, 100, 100, 1_000, 5_000, 30_000, 60_000)
-STYLES: tuple[Style, ...] = ("market", "limit", "post_only", "post_only", "limit")
-"""What a seed draws from. Another length or order would change the pinned seeds."""
 MODELS = ("m0", "m1", "m2")
-INPUTS = {ClockTicked, BacklogFound, *(kind for topic in TOPICS if topic.is_input for kind in topic.events)}
-"""Event types that have their own sequence number in the journal."""
-ACTIONS: tuple[Action, ...] = ("BUY", "BUY", "SELL", "SELL", "HOLD")
-MOST_AT_ONCE = 1_000
-"""Number of events at one instant from which a run counts as endless."""
 SEEN_PRICES = (1e-12, 1e9)
 """Lowest and highest price of a walk, with room for stops and slippage."""
 RESIZING = rule_file(
@@ -86,13 +71,39 @@ class Row(NamedTuple):
 
 
 class Scenario(NamedTuple):
-    """Complete input of a run."""
+    """Everything about a run that does not depend on what the book does."""
 
     seed: int
     book: Book
     frame: Frame
-    commands: list[Event]
-    backlogs: Sequence[BacklogFound] = ()
+    inputs: Sequence[Event] = ()
+    """Commands, texts and the like."""
+    options: tuple[str, ...] = ()
+    """Names from the table in `options`."""
+
+    @property
+    def bar_min(self) -> int:
+        """Length of a bar, in minutes."""
+        return self.book.features.bar_s // 60
+
+    def time(self, share: float) -> int:
+        """Return the whole minute at which a share of the market data has passed."""
+        length = self.frame.observed_at.item(-1) - START
+        return START + int(share * length) // NS_PER_MIN * NS_PER_MIN
+
+    def with_settings(self, values: Mapping[str, object]) -> Scenario:
+        """Return the scenario with other settings, which are named by their dotted paths."""
+        settings = with_values(msgspec.json.decode(settings_of(self.book)), msgspec.to_builtins(values))
+        return self._replace(book=parse_book(settings))
+
+    def with_input(self, kind: type[Event], share: float, **fields: Any) -> Scenario:
+        """Return the scenario with one more input, once a share of the market data has passed."""
+        at = self.time(share)
+        fields.setdefault("key", self.book.name)
+        if issubclass(kind, Command):
+            fields["operator"] = "ann"
+        event = kind(id=f"input-{len(self.inputs)}", occurred_at=at, observed_at=at, **fields)
+        return self._replace(inputs=[*self.inputs, event])
 
 
 class Run(NamedTuple):
@@ -100,6 +111,19 @@ class Run(NamedTuple):
 
     scenario: Scenario
     events: list[Event]
+
+    @property
+    def journal(self) -> list[Event]:
+        """The journal entries."""
+        return [entry for entry, *_ in self._moments()]
+
+    @property
+    def answers(self) -> list[list[Event]]:
+        """For each journal entry, the events that follow from it."""
+        return [answers for _, *answers in self._moments()]
+
+    def _moments(self) -> Iterator[list[Event]]:
+        return (list(events) for _, events in groupby(self.events, attrgetter("seq")))
 
 
 # Markets
@@ -224,7 +248,8 @@ def without_limits(scenario: Scenario) -> Scenario:
     return scenario._replace(book=replace(book, risk=risk, instruments=instruments))
 
 
-def _maybe(random: Random, chance: float, *values: Any) -> Any:
+def maybe(random: Random, chance: float, *values: Any) -> Any:
+    """Return one of the values with this probability, and otherwise None."""
     return random.choice(values) if random.random() < chance else None
 
 
@@ -252,29 +277,29 @@ def _book(random: Random, instruments: list[dict[str, Any]], minutes: int) -> Bo
             "bias_ttl_min": random.choice((15, 60)) * minutes,
             "override_confidence": 0.6,
             "hold_exits": random.random() < 0.3,
-            "stop_atr": _maybe(random, 0.7, 0.5, 1.0, 2.0, 5.0),
-            "target_atr": _maybe(random, 0.4, 0.5, 2.0, 5.0),
+            "stop_atr": maybe(random, 0.7, 0.5, 1.0, 2.0, 5.0),
+            "target_atr": maybe(random, 0.4, 0.5, 2.0, 5.0),
         },
         "risk": {
             "order_pct": order_pct,
-            "order_quantity": (quantity := _maybe(random, 0.1, instruments[0]["lot_size"])),
+            "order_quantity": (quantity := maybe(random, 0.1, instruments[0]["lot_size"])),
             "sizing": "fixed_fraction" if quantity or order_pct < 50.0 else SIZING_BY_EMA[fast],
             "min_kelly_trades": 2,
             "scale_by_conviction": random.random() < 0.5,
             "max_position_pct": random.choice((5.0, 25.0, 25.0, 100.0, 300.0)),
             "max_exposure_pct": random.choice((25.0, 50.0, 100.0, 400.0)),
-            "max_order_notional": _maybe(random, 0.1, 2_000.0, 20_000.0),
-            "max_orders_per_day": _maybe(random, 0.15, 1, 3, 20),
+            "max_order_notional": maybe(random, 0.1, 2_000.0, 20_000.0),
+            "max_orders_per_day": maybe(random, 0.15, 1, 3, 20),
             "max_price_age_s": random.choice((60, 300, 300 * minutes)),
-            "confirm_above_notional": _maybe(random, 0.1, 1_000.0, 20_000.0),
+            "confirm_above_notional": maybe(random, 0.1, 1_000.0, 20_000.0),
             "may_rise_to": random.choice(({}, dict.fromkeys(CHANGED, 400.0))),
         },
         "breakers": {
-            "max_drawdown_pct": _maybe(random, 0.3, 5.0, 20.0),
-            "max_daily_loss_pct": _maybe(random, 0.4, 0.5, 2.0),
-            "max_losing_streak": _maybe(random, 0.3, 2, 3),
-            "flash_move_pct": _maybe(random, 0.4, 1.0, 5.0),
-            "max_failed_votes": _maybe(random, 0.3, 1, 3),
+            "max_drawdown_pct": maybe(random, 0.3, 5.0, 20.0),
+            "max_daily_loss_pct": maybe(random, 0.4, 0.5, 2.0),
+            "max_losing_streak": maybe(random, 0.3, 2, 3),
+            "flash_move_pct": maybe(random, 0.4, 1.0, 5.0),
+            "max_failed_votes": maybe(random, 0.3, 1, 3),
             "cooldown_min": random.choice((1, 10, 60)) * minutes,
         },
         "venue": {
@@ -286,7 +311,7 @@ def _book(random: Random, instruments: list[dict[str, Any]], minutes: int) -> Bo
     return parse_book(pinned(settings))
 
 
-# Operators and models
+# Operators
 
 
 def _commands(random: Random, last_at: int) -> list[Event]:
@@ -321,78 +346,6 @@ def _backlogs(random: Random, last_at: int) -> list[BacklogFound]:
     return found
 
 
-class RandomModels:
-    """Fake models with random answers: mostly the same for one question, sometimes with absurd stops and targets."""
-
-    def __init__(self, seed: int) -> None:
-        self._seed = seed
-
-    def answer(self, request: VerdictRequested) -> Event:
-        """Return the verdict on a request; it depends only on the seed and the request."""
-        together = Random(f"{self._seed}/{request.question}")
-        alone = Random(f"{self._seed}/{request.question}/{request.model}")
-        at = request.observed_at + alone.choice((0, 200, 5_000, 50_000)) * NS_PER_MS
-        envelope: dict[str, Any] = {
-            "id": f"{request.id}/verdict",
-            "key": request.instrument,
-            "occurred_at": at,
-            "observed_at": at,
-            "cause": request.id,
-            "question": request.question,
-            "instrument": request.instrument,
-            "model": request.model,
-        }
-        action = (together if alone.random() < 0.8 else alone).choice(ACTIONS)
-        if alone.random() < 0.1:
-            return VerdictFailed(**envelope, reason="unavailable")
-        if request.instrument == PORTFOLIO:
-            names = [part.instrument for part in request.prompt if isinstance(part, PricePart)]
-            keeps = tuple(name for name in names if alone.random() < 0.2)
-            random = together if alone.random() < 0.6 else alone
-            weights = {name: random.choice((-1.0, -0.2, 0.0, 1e-9, 0.1, 0.3, 1.0)) for name in (*names, "OTHER/USD@x")}
-            return VerdictGiven(
-                **envelope, action="HOLD", confidence=alone.choice((0.0, 0.7, 1.0, 1.0)), weights=weights, keeps=keeps
-            )
-        [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]
-        return VerdictGiven(
-            **envelope,
-            action=action,
-            confidence=alone.choice((0.1, 0.5, 0.7, 1.0)),
-            size_hint=_maybe(alone, 0.3, 0.0, 0.5, 1.0),
-            stop_price=_maybe(alone, 0.4, *(price * part for part in (0.2, 0.95, 0.999, 1.0, 1.001, 1.05, 4.0))),
-            target_price=_maybe(alone, 0.4, *(price * part for part in (0.2, 0.95, 0.999, 1.0, 1.001, 1.05, 4.0))),
-        )
-
-
-def assert_time_passes(events: Sequence[Event]) -> None:
-    """Fail a run whose desk asks for clock ticks at one instant without end."""
-    is_endless = len(events) > MOST_AT_ONCE and events[-MOST_AT_ONCE].observed_at == events[-1].observed_at
-    assert not is_endless, f"time stands still at {events[-1].observed_at}"
-
-
-class Observer:
-    """Log that keeps every event in order and answers most requests to confirm a trade, at random."""
-
-    def __init__(self, seed: int) -> None:
-        self.events: list[Event] = []
-        self.engine: Engine | None = None
-        self._random = Random(f"{seed}/person")
-
-    def journal(self, event: Event) -> None:
-        """Append an input event."""
-        self.events.append(event)
-        assert_time_passes(self.events)
-
-    def derived(self, event: Event) -> None:
-        """Append a derived event, and perhaps answer it if it asks for a confirmation."""
-        self.events.append(event)
-        if isinstance(event, ConfirmationRequested) and self.engine is not None and self._random.random() < 0.8:
-            at = event.observed_at + self._random.choice((0, 5, 200, 1000)) * NS_PER_S
-            kind = self._random.choice((TradeConfirmed, TradeConfirmed, TradeDeclined))
-            sender: dict[str, Any] = {"key": event.book, "operator": "ann", "occurred_at": at, "observed_at": at}
-            self.engine._push([kind(id=f"{event.id}/answer", confirmation=event.id, **sender)])
-
-
 def scenario_of(seed: int) -> Scenario:
     """Return the scenario of a seed."""
     random, late = Random(seed), Random(f"{seed}/late")
@@ -409,12 +362,12 @@ def scenario_of(seed: int) -> Scenario:
         walk = Walk(random, price, float(section["tick_size"]))
         rows += _stalled(late, [*_rows(random, index, walk, bars, interval_ns, late_ns)], last_at)
     book = _book(random, sections, minutes)
-    return Scenario(seed, book, frame_of(rows, names), _commands(random, last_at), _backlogs(late, last_at))
+    return Scenario(seed, book, frame_of(rows, names), [*_commands(random, last_at), *_backlogs(late, last_at)])
 
 
 def with_manual_trades(scenario: Scenario) -> Scenario:
     """Return a scenario in which an operator also requests and withdraws trades, some of them absurd."""
-    random, frame, commands = Random(f"{scenario.seed}/manual"), scenario.frame, list(scenario.commands)
+    random, frame, commands = Random(f"{scenario.seed}/manual"), scenario.frame, list(scenario.inputs)
     for number in range(random.choice((5, 20, 60))):
         row, target = random.randrange(len(frame)), random.choice(("long", "short", "flat"))
         at = frame.observed_at.item(row) + random.choice((0, 1, 30)) * NS_PER_S
@@ -422,26 +375,26 @@ def with_manual_trades(scenario: Scenario) -> Scenario:
         instrument = scenario.book.instruments[frame.instrument.item(row)]
         terms: dict[str, Any] = {"target": target, "needs_confirmation": random.random() < 0.5}
         if target != "flat":
-            terms["max_quantity"] = _maybe(random, 0.5, *(instrument.lot_size * n / 2 for n in (1, 7, 2_001, 10**9)))
+            terms["max_quantity"] = maybe(random, 0.5, *(instrument.lot_size * n / 2 for n in (1, 7, 2_001, 10**9)))
             for name, chance, away in (("stop", 0.8, -side), ("target", 0.3, side), ("limit", 0.3, -side / 10)):
                 levels = (price * (1 + away * part) for part in (-0.01, 0.002, 0.02, 0.05, 0.2, 0.9))
-                terms[f"{name}_price"] = _maybe(random, chance, *levels)
+                terms[f"{name}_price"] = maybe(random, chance, *levels)
         sender: dict[str, Any] = {"key": "hostile", "operator": "ann", "occurred_at": at, "observed_at": at}
         commands.append(TradeRequested(id=f"request-{number}", instrument=instrument.id, **sender, **terms))
         if random.random() < 0.3:
             sender["occurred_at"] = sender["observed_at"] = at + random.choice((0, 10, 200)) * NS_PER_S
             commands.append(TradeWithdrawn(id=f"withdrawal-{number}", request=f"request-{number}", **sender))
     book = replace(scenario.book, risk=replace(scenario.book.risk, manual_trades=True))
-    return scenario._replace(book=book, commands=sorted(commands, key=lambda command: command.observed_at))
+    return scenario._replace(book=book, inputs=commands)
 
 
-def with_style(scenario: Scenario, style: Style) -> Scenario:
-    """Return a scenario whose entries are sent in a style, with random settings."""
+def with_style(scenario: Scenario) -> Scenario:
+    """Return a scenario whose entries are limit orders."""
     random, bar_s = Random(f"{scenario.seed}/style"), scenario.book.features.bar_s
     execution = ExecutionSettings(
-        style=style,
+        style="post_only" if scenario.seed % 5 in (2, 3) else "limit",
         offset_bps=random.choice((0.0, 1.0, 30.0)),
-        lifetime_s=_maybe(random, 0.7, bar_s // 4, bar_s * 3 // 2, bar_s * 20),
+        lifetime_s=maybe(random, 0.7, bar_s // 4, bar_s * 3 // 2, bar_s * 20),
     )
     return scenario._replace(book=replace(scenario.book, execution=execution))
 
@@ -452,8 +405,7 @@ def with_routing(scenario: Scenario) -> Scenario:
     first, index = book.instruments[0], len(book.instruments)
     lot, shortable = first.lot_size * random.choice((1, 10)), random.random() < 0.7
     second = replace(first, id="A/USD@y", lot_size=lot, shortable=shortable)
-    columns = frame.observed_at, frame.kind, frame.instrument, frame.number, frame.occurred_at, frame.values
-    rows = [Row(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
+    rows = rows_of(scenario)
     walk = Walk(random, 1.0, float(first.tick_size or FINEST_TICK))
     for row in [row for row in rows if row.instrument == 0 and random.random() < 0.9]:
         count, factor = {BAR: 4, QUOTE: 2, TRADE: 1}[row.kind], random.uniform(0.997, 1.003)
@@ -468,37 +420,25 @@ def with_routing(scenario: Scenario) -> Scenario:
     return scenario._replace(book=book, frame=frame_of(rows, (*frame.instruments, second.id)))
 
 
-def styled_scenario_of(seed: int) -> Scenario:
-    """Return a scenario with a style. Any 15 seeds in a row have each: alone, routed, and with manual trades."""
-    scenario = with_style(scenario_of(seed), STYLES[seed % 5])
-    return (with_routing if seed % 3 == 1 else with_manual_trades)(scenario) if seed % 3 else scenario
-
-
 def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
     """Return settings that manage positions on ticks, in several ways at once. `minutes` is the length of a bar."""
     return ExitSettings(
         follow="ticks",
-        trail_atr=_maybe(random, 0.6, 0.2, 0.5, 2.0),
-        trail_pct=_maybe(random, 0.3, 0.3, 5.0),
-        break_even_atr=_maybe(random, 0.5, 0.1, 1.0),
+        trail_atr=maybe(random, 0.6, 0.2, 0.5, 2.0),
+        trail_pct=maybe(random, 0.3, 0.3, 5.0),
+        break_even_atr=maybe(random, 0.5, 0.1, 1.0),
         min_step_atr=random.choice((0.001, 0.1, 0.25)),
-        max_hold_min=_maybe(random, 0.4, minutes, 10 * minutes),
-        stop_pct=_maybe(random, 0.4, 0.2, 3.0, 60.0),
-        take_profit_pct=_maybe(random, 0.3, 0.2, 5.0, 150.0),
+        max_hold_min=maybe(random, 0.4, minutes, 10 * minutes),
+        stop_pct=maybe(random, 0.4, 0.2, 3.0, 60.0),
+        take_profit_pct=maybe(random, 0.3, 0.2, 5.0, 150.0),
     )
-
-
-def managed_scenario_of(seed: int) -> Scenario:
-    """Return a scenario with `exits`. Every other one also has a style, and perhaps routing or manual trades."""
-    scenario = styled_scenario_of(seed) if seed % 2 else scenario_of(seed)
-    return with_exits(scenario)
 
 
 def with_exits(scenario: Scenario) -> Scenario:
     """Return a scenario whose positions are managed."""
     seed, book = scenario.seed, scenario.book
     exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
-    strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or 3.0)
+    strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or (None if exits.stop_pct else 3.0))
     if seed % 11 in (2, 5, 8, 9):
         exits = replace(exits, follow="closes")
     if seed % 7 in (3, 4):
@@ -508,45 +448,12 @@ def with_exits(scenario: Scenario) -> Scenario:
 
 def with_memory(scenario: Scenario) -> Scenario:
     """Return a scenario whose entries are judged by similar trades."""
-    rag = RagSettings(min_similar_trades=2, max_trades=5, show_to_models=bool(scenario.book.asked))
+    is_shown = bool(scenario.book.asked) and not scenario.book.rollout.candidates
+    rag = RagSettings(min_similar_trades=2, max_trades=5, show_to_models=is_shown)
     return scenario._replace(book=replace(scenario.book, rag=rag))
 
 
-def run(scenario: Scenario) -> Run:
-    """Replay a scenario to its end."""
-    return Run(scenario, list(merged(logged(scenario, RandomModels(scenario.seed)), scenario.frame)))
-
-
-def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> list[Event]:
-    """Replay a scenario, and return the events in the order in which they were logged."""
-    observer, desk, frame = Observer(scenario.seed), started(scenario.book), scenario.frame
-    engine = observer.engine = Engine(desk, Host(desk), SimulatedExchange(desk.book), gateway, observer)
-    inputs = sorted([*scenario.commands, *scenario.backlogs], key=lambda each: each.observed_at)
-    for _ in engine.run((frame.cut(lo, lo + frame_rows) for lo in range(0, len(frame), frame_rows)), inputs):
-        pass
-    return observer.events
-
-
-def with_restarts(finished: Run, every: int) -> list[Event]:
-    """Return the log that a run's journal alone gives, on a desk that restarts after every so many entries."""
-    desk, log = started(finished.scenario.book), list[Event]()
-    for entry in (event for event in finished.events if type(event) in INPUTS):
-        log += [entry, *step(desk, entry)]
-        if entry.seq % every == 0:
-            saved, desk = desk.snapshot(), started(desk.book)
-            desk.restore(saved)
-    return log
-
-
-def merged(events: Iterable[Event], frame: Frame) -> Iterator[Event]:
-    """Insert market events into a log without them, at the missing sequence numbers."""
-    row = entries = 0
-    for event in events:
-        is_input = type(event) in INPUTS
-        while row + entries < event.seq - is_input:
-            row += 1
-            yield frame.event(row - 1, event.book, row + entries)
-        entries += is_input
-        yield event
-    for rest in range(row, len(frame)):
-        yield frame.event(rest, "", rest + 1 + entries)
+def rows_of(scenario: Scenario) -> list[Row]:
+    frame = scenario.frame
+    columns = frame.observed_at, frame.kind, frame.instrument, frame.number, frame.occurred_at, frame.values
+    return [Row(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]

@@ -112,9 +112,14 @@ class Intents:
         self._calls[instrument].slow *= factor
 
     def _on_rejected(self, event: TradeRejected, call: Call, checker: Checker) -> None:
-        """Expect a new proposal, and allow the pause that follows a refusal, even of a trade that was confirmed."""
+        """Expect a new proposal, and allow the pause that follows a refusal, even of a trade that was confirmed.
+
+        `refusals` checks that the reason is true.
+        """
         if event.proposal not in self._accepted:
-            call.answered = event.limit == "stop_price"  # the price has already passed the proposed stop
+            vote = checker.votes.get(event.instrument)
+            stop = vote and vote.stop_price
+            call.answered = bool(stop and call.side * (float(checker.accounts.price[event.key]) - stop) <= 0)
             call.answered |= "similar trades" in event.reason or event.reason == "losing pattern"  # judged once
             if not checker.halted(event.instrument) and event.limit != "hours":
                 call.too_small_at = call.bars
@@ -140,9 +145,10 @@ class Intents:
             call.retry_at = event.observed_at + min(call.refusals and 2**call.refusals, 3_600) * NS_PER_S
             call.refusals += 1
         if call.side == order.sign and not call.is_kept_flat:
-            parts = (other for other in checker.orders.values() if other.first is order.first)
-            call.answered = isinstance(event, OrderFilled) or (call.answered and any(part.fills for part in parts))
-            if isinstance(event, OrderCanceled) and event.reason == PASSED:
+            call.answered = isinstance(event, OrderFilled) or (call.answered and bool(order.fills))
+            approval = order.decision and order.decision.approval
+            has_fixed_level = approval and (approval.stop_price or approval.target_price)
+            if isinstance(event, OrderCanceled) and event.reason == PASSED and has_fixed_level:
                 call.answered |= order.request.order_type == "market" and order.cancel_at is None
 
     def _on_bar(self, bar: BarClosed, call: Call, checker: Checker) -> None:

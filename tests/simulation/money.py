@@ -16,13 +16,7 @@ from quorum.schemas.book.costs import Interest
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
 from tests.simulation.accounts import PAIRS, Violation
-from tests.simulation.hostile import START, Row, Run, Scenario, Walk, _rows, frame_of
-
-
-def rows_of(scenario: Scenario) -> list[Row]:
-    frame = scenario.frame
-    columns = frame.observed_at, frame.kind, frame.instrument, frame.number, frame.occurred_at, frame.values
-    return [Row(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
+from tests.simulation.hostile import START, Run, Scenario, Walk, _rows, frame_of, rows_of
 
 
 def with_currencies(scenario: Scenario) -> Scenario:

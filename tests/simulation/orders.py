@@ -22,13 +22,6 @@ class Decision:
     equity: Decimal
     prices: dict[str, Decimal]
     limits: dict[str, Decimal | None]
-    continues: Decision | None = None
-    """For a later order of an execution style: the decision on the first."""
-
-    @property
-    def first(self) -> Decision:
-        """The decision that its entry began with."""
-        return self.continues or self
 
     def most(self, limit: str) -> Decimal:
         """Return the amount of money for a limit in percent of equity."""
@@ -58,11 +51,8 @@ class Order:
     """Entries on its side that have worked at the same time."""
     widest: Decimal | None = None
     """For an entry: the widest stop that risk has approved since its request, times `sign`; -Infinity for none."""
-
-    @property
-    def first(self) -> Decision | None:
-        """The decision that its entry began with. All orders of one schedule share it."""
-        return self.decision and self.decision.first
+    may_short: bool = True
+    """Whether the instrument was shortable at the request."""
 
     @property
     def sign(self) -> int:

@@ -25,7 +25,6 @@ from quorum.schemas.events.decisions import (
     ConsensusFailed,
     ConsensusReached,
     TradeApproved,
-    TradeProposed,
     TradeRejected,
 )
 from quorum.schemas.events.market import BarClosed
@@ -95,7 +94,6 @@ class Weights:
         self._scale = self._regained = Decimal(1)
         """The factor of the last weights, and by how much higher limits have since let their increases grow."""
         self._votes: dict[str, ConsensusReached] = {}
-        self._proposals: set[str] = set()
         self._asked: set[str] = set()
         self._with_person: dict[str, str] = {}
         """The instruments that await a confirmation, by proposal."""
@@ -144,8 +142,6 @@ class Weights:
                 self._unconfirmed[event.key] = 1 if self._weights.get(event.key, ZERO) > 0 else -1
             case ConsensusFailed(key="portfolio") if self._has_expired(event):
                 self._asked |= self._weights.keys()
-            case TradeProposed() if event.weight is not None:
-                self._proposals.add(event.id)
             case TradeApproved() if event.request:
                 self._manual.add(event.key)
             case TradeApproved():
@@ -199,8 +195,7 @@ class Weights:
         held, lot = self._checker.accounts.quantity[name], self._instruments[name].lot_size
         if not event.reduce_only and self._weights.get(name, ZERO) * side <= 0:
             yield "an entry is on a side that has no weight"
-        if event.cause not in self._proposals or self._checker.decisions[event.id].continues:
-            # A halt closes the position, or a schedule goes on with the size of its first order.
+        if event.reduce_only and self._checker.halted(name):  # a halt may close the position
             return
         wanted = self._lots(name)
         if event.reduce_only:

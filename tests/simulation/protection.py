@@ -1,6 +1,6 @@
 """Check at every market event that an instrument's position is protected at the venue.
 
-For books with `stop_atr` and entries approved with a stop, unless the stop of a long position would be below zero:
+For books that set a stop, and entries approved with one:
 
 - From one latency after the entry's first fill, the stops and market orders working at the venue cover the whole
   position, unless risk has approved removing the stop. A stop covers only what its own entry still holds.
@@ -11,7 +11,6 @@ After the kill switch, exits cover the whole open position as soon as the book c
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial
@@ -29,8 +28,6 @@ from tests.simulation.sessions import is_open
 if TYPE_CHECKING:
     from tests.simulation.checker import Halt
 
-RECENT_ROWS = 60
-"""Number of recent market events whose price range bounds the average range of a bar from above."""
 RESOLUTION: dict[type[Event], int] = {BarClosed: 0, TradeTicked: 1, QuoteTicked: 2}
 """Rank of each kind of market event; stops trade only on the finest kind seen for an instrument."""
 
@@ -67,8 +64,7 @@ class Position:
         self._instrument, self._is_open = instrument, partial(is_open, book)
         self._latency_ns = book.venue.latency_ms * NS_PER_MS
         self._part = None if book.venue.max_volume_pct is None else Decimal(repr(book.venue.max_volume_pct)) / 100
-        self._stop_atr = Decimal(repr(book.strategy.stop_atr or 0.0))
-        self._seen: deque[tuple[Decimal, Decimal]] = deque(maxlen=RECENT_ROWS)
+        self._always_has_stop = book.sets_stop
         self._by_id = {order.request.id: order for order in orders}
         self._lifetimes = {order.request.id: self._lifetime(order) for order in orders}
         self._closers = [
@@ -110,7 +106,6 @@ class Position:
         """Advance to a market event and yield the violations at its time."""
         now = row.occurred_at
         self.see(row)
-        self._seen.append(_shown(row, sells=True)[1:3])
         while self._fills and self._fills[-1][0] <= now:
             _, _, order, fill = self._fills.pop()
             self._book(order, fill)
@@ -204,9 +199,7 @@ class Position:
             return False
         if entry.decision is not None and (entry.decision.approval.stop_price or entry.decision.approval.stop_pct):
             return True
-        widest = max(high for _, high in self._seen) - min(low for low, _ in self._seen)
-        below_zero = self.held > 0 and widest * self._stop_atr >= entry.fills[0].price
-        return self._stop_atr > 0 and not below_zero
+        return self._always_has_stop
 
     def _sells_now(self, order: Order) -> bool:
         return order.request.order_type == "market" or order.request.id in self._touched

@@ -8,12 +8,13 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.hostile import all_violations
 from quorum.agents.common.frame import BAR, Frame
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.execution import Auction, OrderRequested
-from tests.simulation.hostile import RandomModels, Scenario, logged, merged, run, with_restarts
-from tests.simulation.test_mixed import unvoted_scenario_of
+from tests.simulation.harness import faults_of, logged, merged, run, with_restarts
+from tests.simulation.hostile import Scenario
+from tests.simulation.options import mixed_options, scenario_with
+from tests.simulation.outside import RandomModels
 from tests.tiers import sized
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("at", ["open", "close"])]
@@ -21,7 +22,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.parametrize("at", ["open", "close"])
 
 def daily_scenario(number: int, at: Auction) -> Scenario:
     seed = next(seed for seed in count(1_001 * number, 5) if Random(seed).random() < 0.15)
-    scenario = unvoted_scenario_of(seed)
+    strategy = ("", "resizing", "ladders", "ladders", "portfolio")[seed % 5]
+    others = set(mixed_options(seed).split()) & {"currencies", "costs", "checks", "actions", "breakers"}
+    scenario = scenario_with(seed, " ".join(("no-voters", strategy, *others)))
+    scenario = scenario._replace(
+        book=replace(scenario.book, risk=replace(scenario.book.risk, confirm_above_notional=None))
+    )
     assert scenario.book.features.bar_s == 86_400
     return scenario._replace(book=replace(scenario.book, execution=replace(scenario.book.execution, at=at)))
 
@@ -29,7 +35,7 @@ def daily_scenario(number: int, at: Auction) -> Scenario:
 @pytest.mark.parametrize("number", range(sized(5, nightly=40)))
 def test_no_invariant_breaks_and_neither_snapshots_nor_frames_change_a_byte(number: int, at: Auction) -> None:
     scenario, events = finished = run(daily_scenario(number, at))
-    assert all_violations(finished) == []
+    assert faults_of(finished) == []
     in_small_frames = [*merged(logged(scenario, RandomModels(scenario.seed), frame_rows=3), scenario.frame)]
     assert encode_lines(with_restarts(finished, every=23)) == encode_lines(events) == encode_lines(in_small_frames)
 

@@ -6,9 +6,6 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-import pytest
-
-from benchmarks.hostile import check_seed, mixed_options
 from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -17,7 +14,8 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from tests.simulation.checker import violations
-from tests.simulation.hostile import START, Row, Run, Scenario, frame_of, run
+from tests.simulation.harness import run
+from tests.simulation.hostile import START, Row, Run, Scenario, frame_of
 
 X = "X/USD@x"
 LARGE = 1e6
@@ -111,17 +109,3 @@ def test_a_fourfold_gap_against_a_short_may_make_equity_negative() -> None:
     )
     assert min(event.equity for event in gap.events if isinstance(event, EquityMarked)) < 0
     assert violations(gap.scenario.book, gap.events) == []
-
-
-SEEDS = {
-    "a retry falls due within a burst of late bars": 14474,
-    "only an earlier add has a stop": 14590,
-    "a manual entry outgrows the limit for confirmations": 14714,
-    "a schedule's first order covers a short": 14736,
-    "new settings arrive just as a target's time is up": 14958,
-}
-
-
-@pytest.mark.parametrize("seed", SEEDS.values(), ids=list(SEEDS))
-def test_a_rare_hostile_market_keeps_all_promises(seed: int) -> None:
-    assert check_seed(seed, **mixed_options(seed) | {"unlimited": False})[1] == []

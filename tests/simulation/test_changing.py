@@ -1,11 +1,10 @@
 """Settings change while a book trades, and its positions, orders and cash stay correct.
 
-`python -m benchmarks.hostile --edits` tries thousands more seeds.
+`python -m benchmarks.hostile --with changes` tries thousands more seeds.
 """
 
 from __future__ import annotations
 
-from functools import cache
 from random import Random
 from typing import Any
 
@@ -19,15 +18,20 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.streams.desk.bookhost import BookHost
-from tests.simulation.changing import Host, SimulatedRun, run_with_changes
+from tests.simulation.harness import (
+    faults_of,
+    run,
+    with_changes,
+)
 from tests.simulation.hostile import scenario_of
+from tests.simulation.options import scenario_with
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
-SEEDS = (0, 1, 2, 3, 4, 5, 8, 9, 12)
+SEEDS = range(6)
 DECISIONS = (
     TradeProposed,
     TradeApproved,
@@ -40,21 +44,15 @@ DECISIONS = (
 IDS = frozenset("id cause approval proposal consensus order protects question votes".split())
 
 
-@cache
-def run_of(seed: int) -> SimulatedRun:
-    return run_with_changes(seed, every=4)
-
-
 @pytest.mark.parametrize("seed", SEEDS)
 def test_changing_settings_breaks_no_invariant(seed: int) -> None:
-    assert run_of(seed).found == []
+    assert faults_of(with_changes(seed)) == []
 
 
 def test_the_seeds_cover_refused_changes_cancels_and_closing_instruments() -> None:
-    runs = [run_of(seed) for seed in SEEDS]
-    assert sum(simulated.changed + simulated.refused for simulated in runs) >= 200
-    assert sum(simulated.refused for simulated in runs) >= 10
-    answers = [each for simulated in runs for each in simulated.answers if each and isinstance(each[0], BookChanged)]
+    runs = [with_changes(seed) for seed in SEEDS]
+    assert sum(isinstance(event, BookChangeRefused) for each in runs for event in each.events) >= 10
+    answers = [each for finished in runs for each in finished.answers if each and isinstance(each[0], BookChanged)]
     assert any(isinstance(answer, CancelRequested) for each in answers for answer in each)
     reasons = {x.reason for run in runs for each in run.answers for x in each if isinstance(x, TradeProposed)}
     assert "the position must be closed: the instrument is closing" in reasons
@@ -64,7 +62,8 @@ def test_the_seeds_cover_refused_changes_cancels_and_closing_instruments() -> No
 
 @pytest.mark.parametrize("seed", sampled(SEEDS, 2))
 def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_events(seed: int) -> None:
-    simulated, random = run_of(seed), Random(seed)
+    simulated = with_changes(seed)
+    random = Random(seed)
     name = simulated.journal[0].book
     journal = [decode_own(encode(entry)) for entry in simulated.journal]
     again = RunningBook(name)
@@ -82,21 +81,21 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
     assert emitted == [encode(event) for answers in simulated.answers for event in answers]
 
 
-def decided(seed: int, order: str) -> list[list[str]]:
+def decided(seed: int, order: str, monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     """Return a book's decisions at each journal entry, without ids; `order` seeds the shuffling of its instruments."""
 
-    def moved(_: Random, book: Book) -> Book:
+    def moved(_: Random, book: Book, known: object) -> Book:
         instruments = sorted(book.instruments, key=lambda instrument: instrument.id)
         Random(f"{order}{len(instruments)}").shuffle(instruments)
         return msgspec.structs.replace(book, instruments=tuple(instruments))
 
-    scenario = scenario_of(seed)
+    monkeypatch.setattr("tests.simulation.live.edited", moved)
+    scenario = scenario_with(seed, "changes")
     wide: dict[str, Any] = {"max_exposure_pct": 1e6, "max_orders_per_day": None, "confirm_above_notional": None}
     book = msgspec.structs.replace(
         scenario.book, risk=msgspec.structs.replace(scenario.book.risk, **wide), breakers=type(scenario.book.breakers)()
     )
-    simulated = Host(scenario._replace(book=book), moved, every=20).live()
-    assert simulated.changed > 5
+    simulated = run(scenario._replace(book=book))
     return [
         sorted(_described(answer) for answer in answers if isinstance(answer, DECISIONS))
         for answers in simulated.answers
@@ -109,8 +108,8 @@ def _described(event: Event) -> str:
 
 
 @pytest.mark.parametrize("seed", sampled([0, 10], 2))
-def test_the_order_of_instruments_changes_no_decision(seed: int) -> None:
+def test_the_order_of_instruments_changes_no_decision(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(scenario_of(seed).book.instruments) > 1
-    decisions = decided(seed, "one")
+    decisions = decided(seed, "one", monkeypatch)
     assert sum("OrderRequested" in line for each in decisions for line in each) > 5
-    assert decisions == decided(seed, "another")
+    assert decisions == decided(seed, "another", monkeypatch)

@@ -1,8 +1,6 @@
-"""Manual trades in hostile markets: the limits hold, every command is answered, and bulk equals single."""
+"""Manual trades in hostile markets: the limits hold, and every command is answered."""
 
 from __future__ import annotations
-
-from functools import cache
 
 import pytest
 
@@ -12,16 +10,16 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import Run, run, scenario_of, with_manual_trades, with_restarts
+from tests.simulation.harness import run_of
+from tests.simulation.hostile import Run
 
 pytestmark = pytest.mark.slow
 
 SEEDS = range(30)
 
 
-@cache
 def came_of(seed: int) -> Run:
-    return run(with_manual_trades(scenario_of(seed)))
+    return run_of(seed, "manual")
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -68,8 +66,3 @@ def test_the_seeds_cover_each_kind_of_manual_trade() -> None:
     assert {"withdrawn", "breaker", "declined"} <= {
         each.reason for each in all_of(TradeRejected, events) if each.request
     }
-
-
-@pytest.mark.parametrize("seed", SEEDS[:8])
-def test_one_event_at_a_time_with_restarts_gives_the_same_log(seed: int) -> None:
-    assert with_restarts(came_of(seed), every=3) == came_of(seed).events

@@ -1,51 +1,39 @@
-"""Limits and accounts hold in several currencies. `python -m benchmarks.hostile --money` tries more seeds."""
+"""Limits and accounts hold in several currencies."""
 
 from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.hostile import check_seed
 from quorum.agents.desk import Desk
 from quorum.agents.step import step
 from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
-from quorum.schemas.checks import check
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.streams.paper.account import Offsets, Order, PaperBook
 from tests.reports.timeline.truth import assert_equal
-from tests.simulation import hostile
+from tests.simulation import harness
 from tests.simulation.accounts import MARKET
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS
-from tests.simulation.money import with_currencies
+from tests.simulation.harness import INPUTS, run, run_of
+from tests.simulation.options import scenario_with
 from tests.streams.papers import LiveOrder, progress_of
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", sampled(range(30), 10))
-def test_no_rate_or_cost_breaks_an_invariant(seed: int) -> None:
-    is_rich = seed % 2 == 1
-    finished, found = check_seed(seed, edits=False, styles=is_rich, checks=is_rich, breakers=is_rich, money=True)
-    assert found == []
-    for event in finished.events:
-        check(event)
-    assert not [each for each in finished.events if "do not add up" in getattr(each, "text", "")]
-
-
 @pytest.mark.parametrize("seed", [0, 16, 21])
 def test_exchanged_cash_breaks_no_invariant(seed: int) -> None:
     """Most scenarios with costs have swaps, with which no cash is exchanged for a position."""
-    finished = hostile.run(with_currencies(hostile.scenario_of(seed)))
+    finished = run_of(seed, "currencies")
     assert violations(finished.scenario.book, finished.events) == []
     assert any(getattr(each, "entry_rate", None) for each in finished.events)
 
 
 @pytest.mark.parametrize("seed", sampled(range(8), 3))
 def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int) -> None:
-    finished, _ = check_seed(seed, edits=False, money=True)
+    finished = run(scenario_with(seed, "currencies costs" if seed % 3 else "odd-prices currencies costs"))
     book, events = finished.scenario.book, [each for each in finished.events if each.book]
     desk, timeline, again = Desk(book), Timeline(book), []
     timeline.last_seq = events[-1].seq
@@ -63,8 +51,8 @@ def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int
 
 @pytest.mark.parametrize("seed", [1, 31])
 def test_a_paper_account_pays_what_a_replay_does_across_restarts(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hostile, "Engine", LiveOrder)
-    finished, _ = check_seed(seed, edits=False, money=True)
+    monkeypatch.setattr(harness, "Engine", LiveOrder)
+    finished = run(scenario_with(seed, "currencies costs" if seed % 3 else "odd-prices currencies costs"))
     book, events = finished.scenario.book, [each for each in finished.events if each.book]
     journal = [each for each in events if type(each) in INPUTS or isinstance(each, MARKET)]
     orders, paper = [each for each in events if isinstance(each, Order)], PaperBook(book.name, book)

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from decimal import Decimal
+from typing import Any, NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
-from benchmarks.hostile import check_seed
+from quorum.agents.common.rejections import Denial
+from quorum.agents.desk import Desk
+from quorum.agents.state.trading import Trigger
+from quorum.schemas.book.hours import TradingHours
+from quorum.schemas.book.risk import Group
+from tests.simulation.checker import violations
+from tests.simulation.harness import check_seed, run_of
 
 pytestmark = pytest.mark.slow
 
@@ -23,6 +31,15 @@ class Bug(NamedTuple):
     """A seed that has found it. The search begins there."""
 
 
+def lose_on_every_price(desk: Desk, *_: object) -> None:
+    desk.breakers.equity *= 0.99
+    desk.touch_all()
+
+
+class NewTrigger(Trigger, frozen=True):
+    """A level that equals no other."""
+
+
 BUGS = {
     "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
     "working entries are forgotten": Bug("orders.reconciliation._serves", lambda *_: True, "two entries"),
@@ -34,10 +51,22 @@ BUGS = {
     "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=18),
     "nobody is asked": Bug("risk.permits.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
     "a stop widens unasked": Bug("risk.reviews.allows_wider_stop", lambda *_: True, "exits", "ladders"),
-    "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolios", 3),
+    "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolio", 3),
     "a reset wakes nothing": Bug("desk.Desk.touch_all", lambda _: None, "stuck", seed=21),
     "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers", 2),
     "only closes explain a fill": Bug("breakers.faults._fits_recent_prices", lambda *_: False, "false alarm", seed=43),
+    "a halt is imagined": Bug("risk.checks.halted", lambda *_: Denial("breaker", "drawdown"), "false refusal"),
+    "a fresh price counts as stale": Bug("risk.checks.apply", lambda *_: Denial("stale price"), "false refusal"),
+    "a reason is invented": Bug("risk.checks.apply", lambda *_: Denial("declined"), "false refusal"),
+    "a limit leaves no room": Bug("risk.limits.Limit.most", lambda *_: Decimal(0), "false refusal"),
+    "a loss is imagined": Bug("breakers.losses.follow_price", lose_on_every_price, "false alarm"),
+    "a limit entry never ends": Bug("goals.styles.lifetime_s", lambda _: 10**8, "entry", "style"),
+    "a limit entry crosses": Bug("goals.styles.moved_by_bps", lambda price, _: 2 * price, "entry", "style"),
+    "a stop in percent is too far": Bug("goals.levels.distance_of", lambda price, *_: price / 2, "exits", "exits"),
+    "a stop is sent again and again": Bug("orders.protection.Trigger", NewTrigger, "exits"),
+    "new settings close positions": Bug(
+        "goals.progress.size_again", lambda holding: setattr(holding.goal, "most", 0), "traded", "changes"
+    ),
     "a timer never ends": Bug("desk.Desk.ring_timers", lambda _: None, "raised"),
 }
 
@@ -46,6 +75,20 @@ BUGS = {
 def test_hostile_markets_find_a_planted_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bug = BUGS[name]
     monkeypatch.setattr(f"quorum.agents.{bug.function}", bug.replacement)
-    options = {bug.option: True} if bug.option else {}
-    found = (each for seed in range(bug.seed, bug.seed + 100) for each in check_seed(seed, **options)[1])
+    found = (each for seed in range(bug.seed, bug.seed + 100) for each in check_seed(seed, bug.option)[1])
     assert any(each.kind == bug.found_as for each in found)
+
+
+@pytest.mark.parametrize(
+    ("limits", "fault"),
+    [
+        ({"max_net_exposure_pct": 0.1}, "beyond the net exposure"),
+        ({"groups": {"a": Group(instruments=("A/USD",), max_exposure_pct=0.1)}}, "beyond a group's exposure"),
+        ({"max_open_orders": 1}, "too many open orders"),
+        ({"collar_last_bps": 0.1}, "filled outside the collar"),
+        ({"hours": {"x": TradingHours(sessions=("00:00-00:01",))}}, "filled while closed or restricted"),
+    ],
+)
+def test_the_checker_finds_a_limit_that_was_not_applied(limits: dict[str, Any], fault: str) -> None:
+    runs = ((replace(each.book, risk=replace(each.book.risk, **limits)), log) for each, log in map(run_of, range(30)))
+    assert any(found.text == fault for book, log in runs for found in violations(book, log))

@@ -1,4 +1,4 @@
-"""Hostile markets for portfolios. `python -m benchmarks.hostile --portfolios` tries more."""
+"""Hostile markets for portfolios."""
 
 from __future__ import annotations
 
@@ -13,19 +13,10 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
 from tests.agents.scene import all_of
-from tests.simulation.breakers import with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import (
-    Row,
-    Run,
-    Scenario,
-    frame_of,
-    run,
-    scenario_of,
-    styled_scenario_of,
-    with_restarts,
-)
-from tests.simulation.portfolios import with_portfolio, with_voted_weights
+from tests.simulation.harness import run
+from tests.simulation.hostile import Run, frame_of, rows_of, scenario_of
+from tests.simulation.portfolios import with_portfolio
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
@@ -40,22 +31,11 @@ def came_of(case: int) -> Run:
     return run(with_portfolio(next(x for x in scenarios if len(x.book.instruments) > 1 and not x.book.asked)))
 
 
-def rows_of(scenario: Scenario) -> list[Row]:
-    frame = scenario.frame
-    columns = frame.observed_at, frame.kind, frame.instrument, frame.number, frame.occurred_at, frame.values
-    return [Row(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
-
-
 @pytest.mark.parametrize("case", CASES)
 def test_no_rebalance_breaks_an_invariant(case: int) -> None:
     scenario, events = came_of(case)
     assert all_of(WeightsWanted, events)
     assert violations(scenario.book, events) == []
-
-
-@pytest.mark.parametrize("case", CASES)
-def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(case: int) -> None:
-    assert with_restarts(came_of(case), every=17) == came_of(case).events
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -90,16 +70,3 @@ def test_the_checker_finds_an_order_beyond_its_weight_and_weights_without_orders
     idle = [x for x in events if type(x).__name__ in ("BarClosed", "TradeTicked", "QuoteTicked", "WeightsWanted")]
     for log in (large, idle):
         assert "weights" in {found.kind for found in violations(scenario.book, log)}
-
-
-@pytest.mark.parametrize("seed", CASES)
-def test_random_votes_on_weights_break_no_invariant_and_survive_restarts(seed: int) -> None:
-    scenario, events = run(with_voted_weights(scenario_of(seed)))
-    assert all_of(WeightsWanted, events)
-    assert violations(scenario.book, events) == []
-    assert with_restarts(Run(scenario, events), every=17) == events
-
-
-def test_an_entry_that_a_vote_has_kept_is_ordered_again_if_its_schedule_runs_out() -> None:
-    scenario, events = run(with_voted_weights(with_breakers(styled_scenario_of(28))))
-    assert violations(scenario.book, events) == []

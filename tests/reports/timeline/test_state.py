@@ -27,13 +27,12 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.ops.overview import Overview
 from tests.reports.timeline.truth import assert_equal
-from tests.simulation import hostile
-from tests.simulation.actions import with_actions
-from tests.simulation.changing import SimulatedRun
-from tests.simulation.test_changing import SEEDS, run_of
+from tests.simulation.harness import INPUTS, run_of, with_changes
+from tests.simulation.hostile import Run
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
+SEEDS = range(6)
 some_seeds = pytest.mark.parametrize("seed", sampled(SEEDS, 4))
 
 
@@ -42,7 +41,7 @@ def _many_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 7)
 
 
-def empty(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
+def empty(run: Run, shelf: Shelf | None = None) -> Timeline:
     first = run.answers[0][0]
     assert isinstance(first, BookChanged)
     timeline = Timeline(book_of(first.settings), shelf)
@@ -50,7 +49,7 @@ def empty(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
     return timeline
 
 
-def filled(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
+def filled(run: Run, shelf: Shelf | None = None) -> Timeline:
     timeline = empty(run, shelf)
     add_events(timeline, [event for answers in run.answers for event in answers] + run.journal)
     return timeline
@@ -58,7 +57,7 @@ def filled(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
-    run = run_of(seed)
+    run = with_changes(seed)
     timeline, running = filled(run), RunningBook(run.journal[0].book)
     for entry in run.journal:
         running.process(entry)
@@ -68,7 +67,7 @@ def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
 
 @some_seeds
 def test_status_shows_the_same_state_as_the_timeline(seed: int) -> None:
-    run, overview = run_of(seed), Overview()
+    run, overview = with_changes(seed), Overview()
     timeline = filled(run)
     for entry, answers in zip(run.journal, run.answers, strict=True):
         for event in (entry, *answers):
@@ -87,7 +86,7 @@ def test_status_shows_the_same_state_as_the_timeline(seed: int) -> None:
 
 @some_seeds
 def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: int) -> None:
-    run, random = run_of(seed), Random(seed)
+    run, random = with_changes(seed), Random(seed)
     topics: dict[str, list[Event]] = defaultdict(list, journal=list(run.journal))
     for event in (event for answers in run.answers for event in answers):
         topics[TOPIC_OF[type(event)]] += [event] * random.randint(1, 2)
@@ -105,7 +104,7 @@ def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: 
 @some_seeds
 def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 10**9)
-    run = run_of(seed)
+    run = with_changes(seed)
     watched, unwatched = empty(run), empty(run)
     for entry, answers in zip(run.journal, run.answers, strict=True):
         for timeline in (watched, unwatched):
@@ -119,7 +118,7 @@ def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatc
 
 @some_seeds
 def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
-    timeline, expected = filled(run_of(seed)), filled(run_of(seed))
+    timeline, expected = filled(with_changes(seed)), filled(with_changes(seed))
     timeline.forget_before(timeline.last_seq // 2)
     assert sum(map(len, timeline.market.values())) < sum(map(len, expected.market.values()))
     for seq in range(timeline.first_seq, timeline.last_seq + 1):
@@ -128,7 +127,7 @@ def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
 
 @some_seeds
 def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(seed: int) -> None:
-    timeline, expected = filled(run_of(seed), shelf := Shelf()), filled(run_of(seed))
+    timeline, expected = filled(with_changes(seed), shelf := Shelf()), filled(with_changes(seed))
     file, last = shelf._open(), timeline.last_seq
     for quarter, pages in ((1, 10**6), (2, 1), (3, 10**6)):
         file.execute(f"PRAGMA max_page_count = {pages}")
@@ -152,7 +151,7 @@ def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(
 
 def test_old_marks_take_bounded_memory_and_keep_their_extremes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.reports.timeline.timeline.OLD_PERIODS", 5)
-    run = filled(run_of(0))
+    run = filled(with_changes(0))
     timeline, mark = Timeline(run.book, Shelf()), run.of(EquityMarked)[0]
     for n in range(1, 301):
         equity = Decimal({17: 1, 42: 999}.get(n, 100 + n % 7))
@@ -166,7 +165,7 @@ def test_old_marks_take_bounded_memory_and_keep_their_extremes(monkeypatch: pyte
 
 @some_seeds
 def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
-    timeline = filled(run_of(seed))
+    timeline = filled(with_changes(seed))
     for event in timeline.events[::3]:
         assert all(each.event.seq <= event.seq for each in chain_of(timeline, event).causes)
         assert all(why_not(timeline, event.seq).instruments.values())
@@ -177,8 +176,8 @@ def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_timeline(seed: int) -> None:
-    scenario, events = hostile.run(with_actions(hostile.managed_scenario_of(seed)))
-    journal = [each for each in events if type(each) in hostile.INPUTS]
+    scenario, events = run_of(seed, "style exits actions" if seed % 2 else "exits actions")
+    journal = [each for each in events if type(each) in INPUTS]
     timeline, desk, derived = Timeline(scenario.book), Desk(scenario.book), list[Event]()
     timeline.last_seq = len(journal)
     add_events(timeline, events)
@@ -189,4 +188,4 @@ def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_ti
         if isinstance(entry, ActionTaken):
             saved, desk = desk.snapshot(), Desk(scenario.book)
             desk.restore(saved)
-    assert derived == [each for each in events if type(each) not in hostile.INPUTS]
+    assert derived == [each for each in events if type(each) not in INPUTS]

@@ -1,15 +1,25 @@
-"""The users' Python files that mixed books contain."""
+"""The users' Python files of hostile books."""
 
 from __future__ import annotations
 
 from quorum.schemas.book.code import Code
-from tests.simulation import edits
 from tests.strategies.rules import EVERYTHING, rule_file
 
 ALTERNATING = rule_file("return (LONG, FLAT, LONG, SHORT, FLAT)[int(bar.time / 86_400) % 5]")
 """Changes its side on most days."""
+_RULE = """
+from quorum import Want, rule
+from quorum.indicators import across, ema
+
+@rule
+def {name}(bar, last, mean={mean}):
+    side = 1.0 if bar.close > {level} else -1.0
+    return Want(side * 0.5, {terms})
+"""
 RULES = (
-    *edits.RULES,
+    Code.of("a.py", _RULE.format(name="a", mean="ema(3)", level="mean", terms="limit=bar.close")),
+    Code.of("a.py", _RULE.format(name="a", mean="ema(2).every('5m')", level="mean", terms="minutes=3")),
+    Code.of("b.py", _RULE.format(name="b", mean="ema(3), means=across(ema(3))", level="mean", terms="")),
     Code.of("mine.py", EVERYTHING.source.replace('.of("ETH")', '.of("A/USD@x")')),
     rule_file(
         "return Want(LONG if gap > 0 else SHORT, stop=bar.close * (0.99 if gap > 0 else 1.01)) if count < 9 else FLAT",

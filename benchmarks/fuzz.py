@@ -60,8 +60,6 @@ BATCH_SHARE = 0.001
 """A batch has up to this share of all records, or up to 20 in a short run. Each waits for the broker."""
 ANY_TIMESTAMP = {"log.message.timestamp.after.max.ms": str(2**63 - 1), "broker.session.timeout.ms": "300000"}
 """Settings of a broker that stores timestamps in the far future, as Kafka did before 4.0."""
-EXAMPLE = "from examples.execute_orders import Executor; e = Executor('example'); e.has_started = True; e.run()"
-"""The example executor, which would otherwise wait for its book and read nothing else."""
 CALM = "calm"
 CRASHES = (
     "Traceback",
@@ -155,7 +153,7 @@ class Fuzzing(VenueSession):
             self._roles.append(self._start_other("projector", "-m", "quorum.cli", "ops", "lake", "postgres", self._dsn))
             self._roles.append(self._start_other("api", "-m", "quorum.cli", "serve", "--live", f"--port={free_port()}"))
             self._roles.append(self._start_other("status", "-m", "quorum.cli", "status", TTY_COMPATIBLE="1"))
-            self._roles.append(self._start_other("example", "-c", EXAMPLE))
+            self._roles.append(self._start_other("example", "examples/execute_orders.py", "example"))
 
     def _start_other(self, name: str, *arguments: str, **variables: str) -> subprocess.Popen[bytes]:
         with (self.folder / f"{name}.log").open("ab") as log:

@@ -31,7 +31,6 @@ class Executor:
     def __init__(self, book: str) -> None:
         """Connect. The transactional id fences off an older executor of this book that is still running."""
         self.book = book
-        self.has_started = False
         self.open: dict[str, Event] = {}
         self.ended: set[str] = set()
         self.accepted: set[str] = set()
@@ -57,9 +56,6 @@ class Executor:
     def run(self) -> None:
         """Restore the state from earlier fills and orders, then process new events until interrupted."""
         self.read_history("books", self.process)
-        while not self.has_started:  # a book that moves here brings old orders, and its settings come last
-            time.sleep(1)
-            self.read_history("books", self.process)
         books = self.resume_at
         self.read_history(FILLS, self.apply)
         self.read_history("orders", self.process)
@@ -107,7 +103,6 @@ class Executor:
         """Process the book's settings, an order or a cancel request; ignore repeated orders."""
         if event.get("book") != self.book:
             return
-        self.has_started |= event["type"] == "BookChanged"
         if event["type"] == "BookChanged" and json.loads(event["settings"]).get("accounts"):
             raise SystemExit(f"execute_orders.py invents fills, and {self.book} has a real account; name a paper book")
         if event["type"] == "CancelRequested":

@@ -258,7 +258,6 @@ TOPICS: tuple[Topic, ...] = (
             control.RulesProposed,
             control.BookChangeRequested,
             control.BookRetirementRequested,
-            control.BookMoved,
             control.HistoryGiven,
             control.AnalysisRequested,
             lessons.ReviewRequested,

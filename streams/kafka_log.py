@@ -6,7 +6,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import merge
-from itertools import filterfalse
 from operator import attrgetter
 from typing import TYPE_CHECKING
 from zlib import crc32
@@ -35,7 +34,7 @@ from quorum.streams.kafka.reading import (
     read_back,
     read_journal,
 )
-from quorum.streams.kafka.records import events_of, heads_of, is_moved, read_own
+from quorum.streams.kafka.records import events_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.topic_check import check_topics
 from quorum.streams.kafka.wire import BY_BOOK, Place
@@ -114,7 +113,7 @@ class KafkaLog(EventLog):
 
     def inputs(self) -> Iterator[Record]:
         for (topic, n), (low, high) in bounds_of(self.kafka, current_places(self.kafka, ADDRESSED)).items():
-            for message in filterfalse(is_moved, read_back(self.kafka, topic, n, low, high, reached=high)):
+            for message in read_back(self.kafka, topic, n, low, high, reached=high):
                 yield Record(topic, n, message.offset() or 0, message.timestamp()[1], message.value())
 
     def inputs_read(self, book: str) -> dict[Place, int]:

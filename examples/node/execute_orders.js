@@ -232,14 +232,7 @@ async function readBack(name, handle) {
 
 async function main() {
   await producer.connect();
-  // A book that moves here brings old orders, and its settings come last.
-  for (let hasStarted = false; !hasStarted; ) {
-    await readBack("books", (event) => {
-      hasStarted ||= event.book === book && event.type === "BookChanged";
-      return take(event);
-    });
-    if (!hasStarted) await new Promise((resolve) => setTimeout(resolve, 1000));
-  }
+  await readBack("books", take);
   await readBack(FILLS, remember);
   const consumer = reader();
   await consumer.connect();

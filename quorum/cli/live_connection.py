@@ -86,24 +86,12 @@ def live_logs(book: str = "") -> list[EventLog]:
     return [kafka_log()]
 
 
-def watched_logs() -> list[EventLog]:
-    """Return the event logs of all live books, and then those of books whose move to Kafka is unfinished.
-
-    Such a book may hold positions although nothing runs it.
-    """
-    from quorum.streams.embedded.log import EmbeddedLog
-
-    moving = EmbeddedLog.moving()
-    is_local = moving and not is_kafka_chosen() and _local_broker() != "ours"
-    return [*(_embedded_logs("") if is_local else live_logs()), *moving]
-
-
 def _embedded_logs(book: str) -> list[EmbeddedLog]:
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.monitoring import logs
 
     logs.configure_command()
-    return [each for each in [EmbeddedLog.of(book)] if each.has_book] if book else EmbeddedLog.all()
+    return [each for each in [EmbeddedLog.of(book)] if each.store.exists] if book else EmbeddedLog.all()
 
 
 def _local_broker() -> Literal["none", "ours", "foreign", "silent"]:

@@ -224,21 +224,6 @@ class BookRetirementRequested(Command, frozen=True, kw_only=True):
     """The operator's explanation, for the log."""
 
 
-class BookMoved(Command, frozen=True, kw_only=True):
-    """The book was moved from the local log of `quorum paper` to Kafka.
-
-    Its history has been copied, and its journal continues after the last copied entry.
-    """
-
-    entries: PositiveInt
-    """Number of journal entries that were copied."""
-    last_at: Time
-    """Time of the last copied entry."""
-    last_execution: Label = ""
-    """Id of the last copied record that Quorum's venue executor wrote. The executor refuses to start if this record is
-    missing from the topic `fills`."""
-
-
 class PastBar(Record, frozen=True, kw_only=True):
     """A historical bar with which a starting book warms up its indicators."""
 

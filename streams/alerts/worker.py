@@ -41,7 +41,7 @@ from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, read_back
-from quorum.streams.kafka.records import is_moved, read_own
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.topic_rules import explained
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -127,7 +127,7 @@ class Alerter(Alerting):
             name, offset = f"{topic}/{message.partition()}", message.offset() or 0
             if is_new := topic in SCANNED and offset >= self._offsets[name]:
                 self._offsets[name] = offset + 1
-            self._on_event(event, outbox, is_new=is_new and not is_moved(message))
+            self._on_event(event, outbox, is_new=is_new)
 
     def _record(self, changes: Sequence[Change]) -> None:
         """Write changes in one transaction. The broker refuses it once another worker has taken over."""

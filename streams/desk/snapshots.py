@@ -5,9 +5,9 @@ It is logged and counted. Recovery then starts from an older state and takes lon
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from logging import getLogger
-from typing import Any, Protocol
+from typing import Protocol
 
 from confluent_kafka import KafkaException, Message, Producer
 from msgspec.structs import replace
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.publisher import Header, produce
+from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import backwards, read_back, start_of_book
 from quorum.streams.kafka.records import header_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -103,12 +103,11 @@ def _whole(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:
     return replace(first, state=b"".join(states))
 
 
-def produce_state(kafka: Kafka, producer: Producer, saved: StateSaved, *headers: Header, **options: Any) -> None:  # noqa: ANN401 - the client's own
-    """Queue a state in as many records as the cluster's limit on size requires."""
-    topic, size = kafka.name(TOPIC_OF[type(saved)]), (kafka.max_message_bytes - ENVELOPE_BYTES) * 3 // 4  # base64
+def _pieces(kafka: Kafka, saved: StateSaved) -> Iterator[StateSaved]:
+    """Split a state into as many events as the cluster's limit on a record's size requires."""
+    size = (kafka.max_message_bytes - ENVELOPE_BYTES) * 3 // 4  # base64
     for n, at in enumerate(range(0, len(saved.state) or 1, size)):
-        piece = replace(saved, key=f"{saved.key}{PIECE}{n}" if n else saved.key, state=saved.state[at : at + size])
-        produce(producer, topic, piece, partition_of(saved.book), *headers, **options)
+        yield replace(saved, key=f"{saved.key}{PIECE}{n}" if n else saved.key, state=saved.state[at : at + size])
 
 
 def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: int) -> bool:
@@ -152,9 +151,12 @@ class Snapshots:
 
         `offset` is the journal offset to resume from.
         """
+        topic = self._kafka.name(TOPIC_OF[type(saved)])
+        header = OFFSET, b"%d" % offset
         report = _reporter(saved)
         try:
-            produce_state(self._kafka, self._producer, saved, (OFFSET, b"%d" % offset), on_delivery=report)
+            for piece in _pieces(self._kafka, saved):
+                produce(self._producer, topic, piece, partition_of(saved.book), header, on_delivery=report)
         except (BufferError, KafkaException) as error:
             report(error, None)
 

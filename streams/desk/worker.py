@@ -93,9 +93,6 @@ class DeskPartition:
         """
         sent = self._publisher.sent
         for record, last, by_book in _joined(records):
-            if record.is_moved:  # it is no place to resume at: its book's snapshot comes after it
-                self.offset = self.offset and max(self.offset, record.offset + 1)
-                continue
             if not by_book and record.entries() is None:
                 self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
             if self.offset is None or (last >= self.offset and self._has_gaps(by_book)):
@@ -329,7 +326,7 @@ def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, i
     """
     first, last, run = None, 0, dict[str, list[Event]]()
     for record in records:
-        by_book = _by_book(() if record.is_moved else record.entries() or ())
+        by_book = _by_book(record.entries() or ())
         if run and run.keys() == by_book.keys() and all(_continues(run[name], by_book[name]) for name in run):
             for name, entries in by_book.items():
                 run[name] += entries

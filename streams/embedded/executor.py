@@ -1,7 +1,6 @@
 """Runs the executor of a real account for a book whose log is in SQLite.
 
-The lock on the book's folder prevents a second executor. Once the log is sealed for a move to Kafka, this executor can
-record no more orders.
+The lock on the book's folder prevents a second executor.
 """
 
 from __future__ import annotations

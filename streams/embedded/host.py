@@ -179,7 +179,7 @@ class Host(Part):
     def turns(self) -> Turns:
         """Recover from the log, then journal and process inputs until stopped or until the book is retired.
 
-        Raises LogError if the SQLite file fails, and ReplacedError if the book has been moved to Kafka.
+        Raises LogError if the SQLite file fails, and ReplacedError if it is deleted or replaced.
         """
         self.recover()
         self._store.watch(self._inputs, is_watching=True)

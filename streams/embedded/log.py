@@ -81,18 +81,8 @@ class EmbeddedLog(EventLog):
 
     @classmethod
     def all(cls) -> list[Self]:
-        """Return the logs in the user's folder whose books have been started and have not moved to Kafka."""
-        return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.has_book]
-
-    @classmethod
-    def moving(cls) -> list[Self]:
-        """Return the logs in the user's folder whose move to Kafka is not finished."""
-        return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.store.is_moving]
-
-    @property
-    def has_book(self) -> bool:
-        """Whether the book has been started here, and has not moved away."""
-        return self.store.exists and not self.store.fact("moved_to")
+        """Return the logs in the user's folder whose books have been started."""
+        return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.store.exists]
 
     def deployment(self) -> str:
         return f"embedded/{self.store.fact('id')}"
@@ -262,8 +252,7 @@ class EmbeddedWatcher(Watcher):
         if last:
             head = read_head(last.value)
             self.overview.at_end_of_journal({head.book: head.seq}, last.written_at)
-            view = self.overview.books[head.book]
-            view.is_moving, view.is_down = self._store.is_moving, self._store.is_down
+            self.overview.books[head.book].is_down = self._store.is_down
 
 
 class EmbeddedFollower(Follower):

@@ -1,7 +1,7 @@
 """The SQLite file of one book: a table of events in the order of writing, and a few facts about the log.
 
 A commit is on the disk before it returns. Any number of processes may read the file and append inputs, but only the one
-that holds the folder's lock decides. A sealed file takes no more events from anyone, which is how a book moves away.
+that holds the folder's lock decides.
 Old rows move to Parquet files, which the table `parts` lists. Readers get them from there without asking.
 """
 
@@ -81,8 +81,6 @@ CREATE INDEX by_topic ON events (topic);
 CREATE INDEX by_stream ON events (stream) WHERE stream NOT NULL;
 CREATE UNIQUE INDEX by_slot ON events (slot) WHERE slot NOT NULL;
 CREATE TABLE facts (name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID;
-CREATE TRIGGER seal BEFORE INSERT ON events WHEN EXISTS (SELECT 1 FROM facts WHERE name = 'moved_to')
-    BEGIN SELECT RAISE (ABORT, 'sealed'); END;
 INSERT INTO facts VALUES ('id', '{id}'), ('inputs_read', 0);
 PRAGMA user_version = {format};
 COMMIT;
@@ -143,13 +141,6 @@ class Store:
         return self._path.is_file()
 
     @property
-    def is_moving(self) -> bool:
-        """Whether a move to Kafka is unfinished: the file accepts no more events, but the book does not run
-        there yet.
-        """
-        return self.exists and bool(self.fact("moved_to")) and not self.fact("arrived")
-
-    @property
     def lake_id(self) -> str:
         """The id under which this log is archived.
 
@@ -167,15 +158,15 @@ class Store:
         _close(self._idle)
 
     @contextmanager
-    def owned(self, *, wait: bool = False) -> Iterator[None]:
+    def owned(self) -> Iterator[None]:
         """Hold the exclusive right to run the book during the block, and create the file if it is missing.
 
-        If another process runs the book, raise AlreadyRunningError or, with `wait`, wait for that process.
+        Raises AlreadyRunningError if another process runs the book.
         """
         self.folder.mkdir(0o700, parents=True, exist_ok=True)
         with (self.folder / LOCK).open("ab") as lock, (self.folder / "alive").open("ab") as alive:
             try:
-                lock_file(lock, wait=wait)
+                lock_file(lock)
             except BlockingIOError:
                 raise AlreadyRunningError(
                     f"{self.folder}: another process runs this book; see `quorum status`, or stop that one first"
@@ -184,7 +175,7 @@ class Store:
             if not self.exists:
                 self._create()
             if self.fact("lake_id") == "":
-                self.set_fact("lake_id", secrets.token_hex(8))
+                self._query("UPDATE facts SET value = ? WHERE name = 'lake_id'", secrets.token_hex(8))
             self._own_ends = self._ends()
             self._owned = {path: path.stat().st_ino for path in (self._path, Path(lock.name))}
             try:
@@ -230,17 +221,10 @@ class Store:
     def _translated(self) -> Iterator[None]:
         try:
             yield
-        except sqlite3.IntegrityError:
-            raise self.moved_away() from None
         except sqlite3.Error as error:
             is_damaged = type(error) is sqlite3.DatabaseError
             advice = "restore it from a backup" if is_damaged else "check the disk's free space and the permissions"
             raise LogError(f"{self._path}: {error}; {advice}") from None
-
-    def moved_away(self) -> ReplacedError:
-        """Return the error that tells the user that the book has been moved to Kafka, and how to continue it there."""
-        name = self.folder.name
-        return ReplacedError(f"{name} has been moved to Kafka; continue it there, with `quorum live BOOK.yaml --move`")
 
     @contextmanager
     def _connection(self) -> Iterator[sqlite3.Connection]:
@@ -283,7 +267,7 @@ class Store:
         """Write events, each to its topic, in one transaction. Return the last one's position.
 
         The transaction may also note how far the inputs are in the journal, and delete `TOPIC/KEY` of a keyed topic.
-        Raises ReplacedError if the file is sealed, or no longer this process's own.
+        Raises ReplacedError if the file is no longer this process's own.
         """
         self._check_owned(now)
         rows = [
@@ -324,26 +308,6 @@ class Store:
             with suppress(LogError):  # the events are stored, and a full disk also fails a later commit
                 self._query("PRAGMA wal_checkpoint(PASSIVE)")
         return last
-
-    def seal(self, moved_to: str, now: int) -> bool:
-        """Close the log to all further events, so that the book can move to the deployment `moved_to`.
-
-        Return False, and leave the log open, if an input has not been journaled yet.
-        """
-        with self._writing, self._connection() as connection:
-            connection.execute("BEGIN IMMEDIATE")
-            read = connection.execute("SELECT value FROM facts WHERE name = 'inputs_read'").fetchone()[0]
-            is_read = not connection.execute(*_page(dict.fromkeys(INPUTS, read))).fetchall()
-            if is_read:
-                facts = ("moved_to", moved_to), ("sealed_at", now)
-                connection.executemany("INSERT OR IGNORE INTO facts VALUES (?, ?)", facts)
-            connection.execute("COMMIT")
-        return is_read
-
-    def set_fact(self, name: str, value: str) -> None:
-        """Store a named piece of metadata about the log (see `fact`). This works even after the log is sealed."""
-        if self.fact(name) != value:
-            self._query("INSERT OR REPLACE INTO facts VALUES (?, ?)", name, value)
 
     def copy_to(self, path: Path) -> None:
         """Write the file as of its last commit to a new one. No writer waits for that. Raises sqlite3.Error."""
@@ -476,8 +440,7 @@ class Store:
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a named piece of metadata about the log, or None if it is not set.
 
-        Every log has `id` and `inputs_read`. A log sealed for a move to Kafka has `moved_to` and `sealed_at`, and
-        `arrived` once the book runs there. A log with archived rows has `archived`, and a backup has `lake_id`.
+        Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 

@@ -42,8 +42,7 @@ class Worker:
     def deciding(self, stopping: threading.Event) -> Iterator[None]:
         """Run the sequencer, the desk and the paper executor (the `Host`) in a thread during the block.
 
-        That thread sets `stopping` if the book retires, moves to Kafka or loses its file. Raises ReplacedError in the
-        last two cases.
+        That thread sets `stopping` if the book retires or loses its file. Raises ReplacedError in the latter case.
         """
         sys.setswitchinterval(SWITCH_S)
         tune_collector(has_batches=False)

@@ -37,7 +37,7 @@ from quorum.streams.monitoring import metrics
 
 REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
 MAX_RECORDS = 1000
-"""Number of records in one transaction. After a move to Kafka, or with a new secret, all requests are copied."""
+"""Number of records in one transaction. With a new secret, all requests are copied."""
 log = getLogger("quorum.executor")
 
 

@@ -12,11 +12,10 @@ from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry, loaded_registry
 
 
-def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Book], *, is_kafka_chosen: bool) -> None:
+def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> None:
     """Raise BookError if a book's name is duplicated or retired, or if it conflicts with another over an account.
 
-    A book that is new on Kafka is also checked against SQLite logs of the same name. `is_kafka_chosen` says that the
-    user has named a cluster explicitly.
+    A book that is new on Kafka may not have the name of a SQLite log either.
     """
     names, running = [book.name for book in books], {book.name for book in registry.books}
     if twice := sorted({name for name in names if names.count(name) > 1}):
@@ -28,16 +27,14 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
         if refusal := sharing_refusal(book, [*registry.books, *books, *embedded]):
             raise BookError(refusal)
         if book.name not in running and not isinstance(event_log, EmbeddedLog):
-            _refuse_second_copy(book, event_log, is_kafka_chosen=is_kafka_chosen)
+            _refuse_second_copy(book.name)
 
 
-def _refuse_second_copy(book: Book, kafka: EventLog, *, is_kafka_chosen: bool) -> None:
-    """Raise BookError if a book that is new on Kafka is on its way there, or could be mistaken for an embedded one."""
-    embedded = EmbeddedLog.of(book.name)
-    if embedded.store.is_moving and embedded.store.fact("moved_to") == kafka.deployment():
-        raise BookError(f"the move of {book.name} is not finished; finish it with `quorum live BOOK.yaml --move`")
-    if embedded.has_book and not is_kafka_chosen:
+def _refuse_second_copy(name: str) -> None:
+    """Raise BookError if a SQLite log has this name. On Kafka, the book would start without its positions."""
+    embedded = EmbeddedLog.of(name)
+    if embedded.store.exists:
         raise BookError(
-            f"{book.name} has a log in {embedded.where}; bring it along with `quorum live BOOK.yaml --move`, or use"
-            " another name"
+            f"{name} has a log in {embedded.where}; close its positions, retire it with `quorum books retire {name}`,"
+            " and start it on Kafka under a new name (docs/guides/paper.md#switch-to-kafka)"
         )

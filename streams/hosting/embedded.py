@@ -41,14 +41,12 @@ class EmbeddedProcess(Process):
     def resume(self) -> int:
         """Lock the log if it exists, and return the number of the last journal entry that the desk processed, or 0.
 
-        Raises QuorumError if another process runs the book, or if the book has moved to Kafka.
+        Raises QuorumError if another process runs the book.
         """
         if not self._store.exists:
             self.past = None
             return 0
         self.opened.enter_context(self._store.owned())
-        if not self.event_log.has_book:
-            raise self._store.moved_away()
         take_waiting_changes(self.event_log)
         self.registry.load()
         decided = self._store.last(PROGRESS)

@@ -89,14 +89,12 @@ class Process:
 
         self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
 
-    def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
+    def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
         """Add the feeds of the books, which also warm them up."""
         from quorum.streams.processing.book_feeds import PART, BookFeeds
 
         names = {book.name for book in books}
-        self.parts[PART] = lambda: BookFeeds(
-            self.event_log, self.registry, names, plan, self.health, getuser(), moved_from
-        )
+        self.parts[PART] = lambda: BookFeeds(self.event_log, self.registry, names, plan, self.health, getuser())
 
 
 def keys_of(books: Sequence[Book]) -> list[str]:

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.schemas.topics import BOOKS, PROGRESS
-from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.ops.changes import Start, present_state, start_of
@@ -17,8 +16,6 @@ from quorum.streams.ops.overview import NEWEST
 def lost_books(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> list[str]:
     """Return the names of those books that have run before, but whose settings the topic `books` has lost."""
     unknown = {book.name for book in books} - {book.name for book in registry.books}
-    # A move copies the settings last.
-    unknown -= {each.book for each in EmbeddedLog.moving() if each.store.fact("moved_to") == event_log.deployment()}
     if not unknown:
         return []
     with event_log.watcher({topic: NEWEST[topic] for topic in (BOOKS, PROGRESS)}) as watcher:

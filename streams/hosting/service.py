@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import cache, partial
-from getpass import getuser
 from logging import getLogger
 from math import inf
 from pathlib import Path
@@ -19,7 +18,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError, StoreError
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.schemas.topics import Role as User
-from quorum.streams.event_log import EventLog
 from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.hosting.recovery import starts_of
 from quorum.streams.journal.registry import Registry
@@ -35,7 +33,6 @@ from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
     from quorum.streams.live import Role
-    from quorum.streams.move_to_kafka import Move
     from quorum.streams.processing.book_feeds import FeedPlan
     from quorum.streams.processing.workers import ProcessedRole
 
@@ -55,39 +52,17 @@ class Service(Process):
         admin.create_topics(self.kafka)
         self.registry.load()
 
-    def move_of(self, books: Sequence[Book]) -> Move:
-        """Return the `Move` that takes a book from its SQLite log to Kafka; it may already be complete.
-
-        Raises BookError if more than one book is given, or if the book has no SQLite log.
-        """
-        from quorum.streams.embedded.log import EmbeddedLog
-        from quorum.streams.move_to_kafka import Move
-
-        book, *others = books
-        if others:
-            raise BookError("--move takes one book; move them one after the other")
-        source = EmbeddedLog.of(book.name)
-        if not source.store.exists:
-            raise BookError(f"{book.name} has no log in {source.where}; omit --move, or set QUORUM_PAPER_DIR")
-        admin.create_topics(self.kafka)
-        move = Move(source, self.kafka, getuser())
-        if move.is_done:
-            source.store.set_fact("arrived", self.event_log.where)
-        return move
-
-    def starts(self, files: Sequence[Book], move: Move | None, lake: str) -> list[Start]:
+    def starts(self, files: Sequence[Book], lake: str) -> list[Start]:
         """Connect to Kafka, and return the settings with which each book file starts or continues.
 
-        `move` is given if a book is moving from its SQLite log. `lake`, unless empty, is checked for books that need a
-        restore first. Raises BookError if a book cannot start or move.
+        `lake`, unless empty, is checked for books that need a restore first. Raises BookError if a book cannot start.
         """
         self.connect()
         registry = self.registry
         if lake:
             _refuse_archived(self.kafka, registry, files, lake)
-        if not (move and move.source.store.fact("moved_to")):  # a sealed book can continue only here
-            self.event_log.admit(registry.unknown(files))
-        starts = [move.start(x, registry.books) for x in files] if move else starts_of(self.event_log, registry, files)
+        self.event_log.admit(registry.unknown(files))
+        starts = starts_of(self.event_log, registry, files)
         self.hide(keys_of([each.book for each in starts if each.book != each.file]))
         return starts
 
@@ -168,10 +143,10 @@ class Service(Process):
         self.parts["alerts"] = lambda: alerts_role(self.kafka, dispatch, self.health, self.worker)
         self.parts["sentinel"] = lambda: sentinel
 
-    def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
+    def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
         from quorum.streams.processing.feed_kinds import open_feed
 
-        super().add_feeds(books, plan, moved_from)
+        super().add_feeds(books, plan)
         topics = [TOPIC_OF[kind] for each in plan.feeds(books).items() for kind, _ in open_feed(*each).streams]
         self.acts_as += ["operator", *feed_roles(topics)]
         self.parts["registry"] = lambda: self.registry

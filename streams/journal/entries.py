@@ -10,7 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event, market_id
-from quorum.schemas.events.control import BacklogFound, BookChangeRequested, BookMoved, ClockTicked, Command, clock_id
+from quorum.schemas.events.control import BacklogFound, BookChangeRequested, ClockTicked, Command, clock_id
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.journal.intake import identity_of
@@ -77,13 +77,11 @@ class Entries:
         """
         if self._commanded.pop(book, -1) == self.seqs.get(book) and type(event) is not ClockTicked:
             self.end_moment(book, entries)
-        if type(event) is BookMoved:
-            self.seqs[book], self.last[book] = event.entries, event.last_at
         is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
         if is_old_price or now - self.last.get(book, 0) > BEHIND_NS:
             self._append_backlog(event, book, now, entries, is_old_price=is_old_price)
         entries.append(self.entry(event, book))
-        if isinstance(event, Command) and type(event) is not BookMoved and self.seqs[book] > 1:
+        if isinstance(event, Command) and self.seqs[book] > 1:
             self._commanded[book] = self.seqs[book]
 
     def _append_backlog(self, event: Event, book: str, now: int, entries: list[Event], *, is_old_price: bool) -> None:

@@ -21,11 +21,11 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import CONTROL, FILL_TOPICS, Topic
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import Reader, blocked
-from quorum.streams.kafka.records import is_moved, report_skipped
+from quorum.streams.kafka.records import is_already_journaled, report_skipped
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.raw_records import Record
 
@@ -249,7 +249,7 @@ class Inputs:
                 sought.add(id(source))
                 continue
             source.read = source.after_record = offset + 1
-            if source.topic not in PUBLIC and is_moved(message):
+            if source.topic == FILLS and is_already_journaled(message):
                 continue
             value, written_ms = message.value(), message.timestamp()[1]
             head = head_of(value)

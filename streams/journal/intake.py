@@ -24,7 +24,7 @@ from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import UNREADABLE, decode, encode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
-from quorum.schemas.events.control import BookChangeRequested, BookMoved, BookPaused, Command, KillSwitchPulled
+from quorum.schemas.events.control import BookChangeRequested, BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer, OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
@@ -300,10 +300,6 @@ class Intake:
             raise RefusedError(kind, "book", f"{name} has been retired", event.id)
         if isinstance(event, BookChangeRequested):
             _check_settings(event, name, self.running)
-            self._names.add(name)
-        elif isinstance(event, BookMoved):
-            if name in self._names:
-                raise RefusedError(kind, "book", f"there is already a book {name}", event.id)
             self._names.add(name)
         elif name not in self._names:
             raise RefusedError(kind, "book", f"there is no book {name}", event.id)

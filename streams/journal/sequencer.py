@@ -21,7 +21,7 @@ from typing import Literal
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.control import BookMoved, BookResumed
+from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
@@ -158,8 +158,6 @@ class Sequencer(Part):
         """The instruments of this partition's books."""
         self._refuses_for_all = False
         """Whether this sequencer refuses records on behalf of all sequencers."""
-        self._has_newcomer = False
-        """Whether a book has just moved here. Its inputs may come again, so the journal is reread for their ids."""
         self._letters: list[RecordRefused] = []
         self._alerts: list[AlertRaised] = []
         self._deletions: dict[str, tuple[str, int]] = {}
@@ -234,7 +232,7 @@ class Sequencer(Part):
     def _sequence(self) -> Turns:
         """Write the journal as long as there are books; without books, only until the pending commands are written."""
         self._open_journal()
-        self._known_books, self._has_newcomer = None, False
+        self._known_books = None
         needed, offsets = self._is_needed(), self._journal.offsets
         self._check_journal()
         self._clock = JournalClock(self._steady, max(self._journal.last.values(), default=0))
@@ -248,7 +246,7 @@ class Sequencer(Part):
         try:
             self._current_at = self._clock()
             inputs.begin(self._start)
-            while self._is_needed() == needed and (needed or inputs.is_behind) and not self._has_newcomer:
+            while self._is_needed() == needed and (needed or inputs.is_behind):
                 yield 0
                 self._turn(inputs)
         finally:
@@ -391,7 +389,6 @@ class Sequencer(Part):
                     self._journal.append(event, book, now, entries)
         elif partition_of(books[0]) == self._partition:
             self._journal.append(event, books[0], now, entries)
-            self._has_newcomer |= type(event) is BookMoved
             self._note_landmark(record, event, books[0])
             if type(event) is BookResumed:
                 self._keep_halted(event, books[0], entries)
@@ -403,8 +400,6 @@ class Sequencer(Part):
         is_own_partition = record.topic == FILLS and record.partition == self._partition
         if is_own_partition and is_from_executor(event, self._books.get(event.book)):
             self._journal.note_execution(book, event.id, record.offset)
-        elif type(event) is BookMoved and event.last_execution:
-            self._journal.note_execution(book, event.last_execution)
 
     def _write(self, entries: list[Event]) -> None:
         self._alerts += [loss_alert(FILLS, book, self._clock()) for book in self._journal.check_fills()]

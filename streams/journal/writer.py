@@ -156,11 +156,8 @@ class Journal(Entries):
         self.offsets[CONTROL]["0"] = start
         return start != at
 
-    def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
-        """Remember the id of a book's newest record on `fills`, so that a later loss of records can be detected.
-
-        `offset` is None if the record came with a book that has moved here from a SQLite log.
-        """
+    def note_execution(self, book: str, event_id: str, offset: int) -> None:
+        """Remember the id of a book's newest record on `fills`, so that a later loss of records can be detected."""
         self._note_fills_read(offset)
         self._landmarks[book] = advanced(self._landmarks.get(book, ()), event_id)
 
@@ -187,20 +184,18 @@ class Journal(Entries):
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""
-        await_commits(self._kafka, JOURNAL, self._partition)  # a book may be on its way here
+        await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
         self._resumed_at = 0
         identities: list[str] = []
-        moved: list[str] = []
         for record in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
-            found = moved if record.is_moved else identities
-            if len(found) < REMEMBERED_IDS and (frame := record.heads()):
-                found += map(self.recall, frame[1])
-                if not (self._resumed_at or record.is_moved):
+            if frame := record.heads():
+                identities += map(self.recall, frame[1])
+                if not self._resumed_at:
                     self._resume(frame[0])
                     self._resumed_at = record.offset + 1
             if len(identities) >= REMEMBERED_IDS:
                 break
-        return identities + moved
+        return identities
 
     def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Publish `events` (dead letters and alerts), then write `entries` and the input offsets in one transaction.

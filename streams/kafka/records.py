@@ -19,7 +19,7 @@ from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import Headers
-from quorum.streams.kafka.wire import MOVED, Position, read_frame
+from quorum.streams.kafka.wire import ALREADY_JOURNALED, Position, read_frame
 from quorum.streams.monitoring.logs import Repeats
 from quorum.streams.raw_records import EntryHead, read_head
 
@@ -58,9 +58,9 @@ def header_of(message: Message, name: str) -> bytes | None:
     return cast("bytes | None", dict(headers_in([message])[0] or ()).get(name))
 
 
-def is_moved(message: Message) -> bool:
-    """Return whether a record belongs to the history that a book has brought from an embedded log."""
-    return header_of(message, MOVED) is not None
+def is_already_journaled(message: Message) -> bool:
+    """Return whether a restore has copied a record back from the journal, and a sequencer must therefore skip it."""
+    return header_of(message, ALREADY_JOURNALED) is not None
 
 
 def read_own(message: Message, kind: type[E]) -> E | None:
@@ -102,14 +102,6 @@ class JournalRecord(NamedTuple):
         headers = headers_in([message])[0] or ()
         return cls(message.partition() or 0, message.offset() or 0, message.value() or b"", headers)
 
-    @property
-    def is_moved(self) -> bool:
-        """Whether the record was copied from a SQLite log when its book moved to Kafka.
-
-        Its `position` header then says nothing about the partition.
-        """
-        return MOVED in dict(self.headers)
-
     def entries(self) -> list[Event] | None:
         """Return the entries; None if no sequencer wrote the record, or this version cannot read one of them."""
         frame = read_frame(self.partition, self.value, self.headers, decode_own)
@@ -147,12 +139,9 @@ def heads_of(message: Message) -> list[EntryHead]:
 def position_of(message: Message) -> Position | None:
     """Return the books' last entry numbers and the input offsets from a journal record's header.
 
-    Return None if no sequencer wrote the record, or if it was copied from a SQLite log.
+    Return None if no sequencer wrote the record.
     """
-    record = JournalRecord.of(message)
-    if record.is_moved:
-        return None
-    frame = record.heads()
+    frame = JournalRecord.of(message).heads()
     if frame is None:
         report_skipped(message, "a record that is not a journal entry")
     return None if frame is None else frame[0]

@@ -20,11 +20,8 @@ from quorum.streams.kafka.settings import partition_of
 
 OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
-MOVED = "moved"
-"""Header of a record copied from an embedded log: its position there. It is history, and no role acts on it.
-
-It is empty on a fill that was copied back from the journal.
-"""
+ALREADY_JOURNALED = "already_journaled"
+"""Header of a record that a restore has copied from the journal back to `fills`. It must not be journaled twice."""
 FILLER = b"/filler"
 """Key of a record without a value, with which a restore fills an offset that had no record. No book has this name."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)

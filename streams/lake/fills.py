@@ -29,7 +29,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import await_commits, newest_position, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord, position_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import MOVED, Position
+from quorum.streams.kafka.wire import ALREADY_JOURNALED, Position
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.restore import CREATE_TIME
 from quorum.streams.lake.writer import MIN_GAP, Writer
@@ -52,7 +52,7 @@ class Completed(NamedTuple):
 class _Journaled(NamedTuple):
     event: Event
     read: int
-    """How far the journal had read `fills` with this event; 0 if it came from an embedded log."""
+    """How far the journal had read `fills` with this event."""
 
 
 def complete_fills(kafka: Kafka, progress: Callable[[int, int], None] = lambda _done, _total: None) -> list[Completed]:
@@ -153,13 +153,13 @@ def _records(lost: Sequence[_Journaled], start: int, read: int) -> Iterator[Kafk
     """Yield records from the offset `start` on, each as close before the journal's position at its time as it fits.
 
     The web UI tells by offsets which fills lie before its window. The sequencer continues at `read`, so any record from
-    there on is marked as history, or it would be journaled twice.
+    there on has the header `ALREADY_JOURNALED`, or it would be journaled twice.
     """
     room = (each.read - 1 - start - index for index, each in reversed(list(enumerate(lost))))
     gaps = reversed(list(accumulate(room, min)))
     for index, (each, gap) in enumerate(zip(lost, gaps, strict=True)):
         event = replace(each.event, seq=0)
         offset = start + index + (max(0, gap) if index else 0)  # a writer cannot begin with a gap
-        headers = [*headers_of(event), *([(MOVED, b"")] if offset >= read else [])]
+        headers = [*headers_of(event), *([(ALREADY_JOURNALED, b"")] if offset >= read else [])]
         at_ms = event.observed_at // NS_PER_MS
         yield KafkaRecord(offset, at_ms, CREATE_TIME, key_of(event), packed(headers), encode(event))

@@ -35,7 +35,7 @@ from quorum.streams.embedded import parts
 from quorum.streams.event_log import BookLog
 from quorum.streams.journal.intake import ADDRESSED
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, MOVED, Place, Position, read_frame
+from quorum.streams.kafka.wire import BY_BOOK, Place, Position, read_frame
 from quorum.streams.ops.input_check import as_sent
 from quorum.streams.raw_records import Record
 
@@ -152,7 +152,7 @@ class ClusterLake(LakeLog):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
                     # A sequencer halts a book with a difference of its own, which was never on a topic.
-                    has_original = MOVED not in headers and type(entry) is not DifferenceFound
+                    has_original = type(entry) is not DifferenceFound
                     if has_original and (topic := TOPIC_OF[type(entry)]) in _ORIGINS:
                         self._journaled[topic][as_sent(entry)] = Point(entry.seq, entry.observed_at)
                 # The records of one transaction share their position, and the lake may end between them.
@@ -165,8 +165,7 @@ class ClusterLake(LakeLog):
     def inputs(self) -> Iterator[Record]:
         for chain in self._of(*ADDRESSED):
             for record in (each for batch in records_in(self._store, chain) for each in batch):
-                if MOVED not in self._headers(chain.topic, record):
-                    yield Record(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
+                yield Record(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
 
     def inputs_read(self, book: str) -> dict[Place, int]:
         return self._position.by_place()
@@ -325,7 +324,7 @@ def open_lake(where: str, book: str, on_progress: OnProgress) -> LakeLog:
     name, place = chosen[0]
     if not BOOK_NAME.fullmatch(name):
         raise DivergedError(f"{place.where} is damaged: {name!r} is not the name of a book")
-    if is_cluster and place is store:  # a book that has moved to Kafka has taken its history along
+    if is_cluster and place is store:  # a SQLite log of the same name has a folder of its own, which can be named
         return ClusterLake(store, name, on_progress)
     if len(chosen) > 1:
         raise StoreError(f"{where}: has several logs of {name}; name {' or '.join(each.where for _, each in chosen)}")

@@ -108,7 +108,7 @@ class StateChoice:
         left_out = {offset for state in self._states(topic) for offset in state.offsets}
         for states in by_key.values():
             sound = [each for each in states if each.seq <= self._complete.get(each.book, each.seq)]
-            if topic == ACCOUNTS:  # a book that has moved here needs its first one, from which it is then rebuilt
+            if topic == ACCOUNTS:  # if all have read too far, the account is rebuilt from the oldest
                 sound = [*dropwhile(self._has_read_further, sound)] or sound[-1:]
             for n, state in enumerate(sound):
                 if n < MIN_KEPT or state.at >= sound[0].at - KEPT_NS:

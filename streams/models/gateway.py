@@ -26,7 +26,6 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
-from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.models.answering import Answering
@@ -172,10 +171,10 @@ class Gateway(Part):
             self._publisher.publish([letter])
             log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
             asked = None
-        if isinstance(asked, PassagesRequested) and not is_moved(message):
+        if isinstance(asked, PassagesRequested):
             self._answering.searching.start(asked)
         requests = asked.requests() if isinstance(asked, QuestionAsked) else []
-        requests = [each for each in requests if not (self._answering.is_answered(each.id) or is_moved(message))]
+        requests = [each for each in requests if not self._answering.is_answered(each.id)]
         self._offset_tracker.add(*place, [each.id for each in requests])
         for request in requests:
             self._open(request, place)

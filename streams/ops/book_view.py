@@ -74,8 +74,6 @@ class BookView(msgspec.Struct, kw_only=True):
     blocked: str = ""
     """A message naming the partitions where an open transaction may hold back the book's records; empty if none."""
     has_settings: bool = False
-    is_moving: bool = False
-    """Whether the book has stopped running on SQLite for a move to Kafka, and does not run there yet."""
     is_down: bool = False
     """Whether no process runs this book's SQLite log. On Kafka, only a silent journal shows that a book is down."""
     begun_at: int = 0
@@ -295,7 +293,7 @@ class BookView(msgspec.Struct, kw_only=True):
         if status in ("retired", "stopped"):
             return status
         is_old = now - self.entry_at > OLD_NS
-        if self.is_moving or self.is_down or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
+        if self.is_down or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"
         if not is_old and any(self.venue_problems(now)):
             return "no venue"

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from hashlib import sha256
 from itertools import chain, takewhile
-from operator import attrgetter
 from pathlib import Path
 
 import msgspec
@@ -91,8 +90,7 @@ def copy_log(
                 log.journal(entry)
         for topic in DERIVED_TOPICS:
             events = (each for each in event_log.events(topic, name) if each.seq <= last)
-            # A desk may record its software for a moved book before that book's earlier settings are copied.
-            for event, is_repeat in _with_repeats(sorted(events, key=attrgetter("seq")) if topic == BOOKS else events):
+            for event, is_repeat in _with_repeats(events):
                 if is_repeat:
                     duplicates += 1
                     continue

@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import RefusedError
-from quorum.schemas.events.control import BookChangeRequested, BookMoved, ClockTicked, Command
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
@@ -182,7 +182,7 @@ class _Check:
 
 def _depends_on_others(event: Event) -> bool:
     """Return whether an input's fate depends on the other books, or on the code that the sequencer's machine trusts."""
-    return isinstance(event, BookChangeRequested | BookMoved)
+    return isinstance(event, BookChangeRequested)
 
 
 def _named(names: list[str]) -> str:

@@ -94,7 +94,7 @@ class Overview:
         self._early: dict[tuple[str, str], list[OrderAnswer]] = {}
         """Answers that wait for their order, by book and order. A stop's level may count from one of them."""
         self._copies: dict[tuple[str, str], OrderRequested] = {}
-        """Copied orders that wait for an answer. After a move to Kafka, those that ended long ago are copied too."""
+        """Copied orders that wait for an answer. With a new secret, those that ended long ago are copied too."""
 
     def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
         """Update the last journal entry of each book. `written_at` is when the last record was written, in ns."""
@@ -277,8 +277,6 @@ def joined(watchers: Sequence[Watcher]) -> Overview:
     """Merge the overviews of several logs. If two have a book of the same name, the first wins, as for commands."""
     overview = Overview()
     for watcher in reversed(watchers):
-        for view in watcher.overview.in_order(retired=True):
-            if view.has_settings or view.book not in overview.books:  # a move copies the settings last
-                overview.books[view.book] = view
+        overview.books |= {view.book: view for view in watcher.overview.in_order(retired=True)}
         overview.partial |= watcher.overview.partial
     return overview

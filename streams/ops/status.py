@@ -280,8 +280,6 @@ def about_prices(value: BookValue | None) -> str:
 
 
 def _why_no_worker(view: BookView, now: int) -> str:
-    if view.is_moving:
-        return "its move to Kafka is not finished; if that was interrupted, repeat `quorum live BOOK.yaml --move`"
     if view.is_down:
         return "its process is not running; continue it with `quorum paper BOOK.yaml`"
     if view.journal_seq is None and view.seq:

@@ -89,7 +89,6 @@ class PaperState(msgspec.Struct, frozen=True):
     produced: list[str]
     offsets: Offsets
     ended: list[str] = []
-    is_moving: bool = False
     unbooked: dict[str, int] = {}
     knows_unbooked: bool = False
     commanded_at: int = 0
@@ -120,8 +119,6 @@ class PaperBook:
         """The desk's answers to settings changes, by the sequence number of the change."""
         self.now = 0
         """Latest journal time seen, in ns."""
-        self.is_moving = False
-        """Whether the sequencer may not know the book yet, and would refuse its answers. A clock entry ends that."""
         self._commanded_at = 0
         """Time of an operator's command on which the desk has yet to decide; 0 if there is none."""
         self._desk_seq = self._desk_orders = 0
@@ -297,7 +294,6 @@ class PaperBook:
     def _follow_entry(self, entry: Event) -> None:
         self._process_rows()
         self._emit_due(entry.observed_at)
-        self.is_moving &= type(entry) is not ClockTicked
         if type(entry) is FundingSettled:
             self._queue_answers(self.exchange.on_funding(entry))
         elif isinstance(entry, Answer) and not self._is_real:
@@ -396,7 +392,7 @@ class PaperBook:
     @property
     def due(self) -> int:
         """The time in ns at which the next fill or other order event is to be released; NEVER if none is pending."""
-        return self._pending_answers[0][0] if self._pending_answers and not self.is_moving else NEVER
+        return self._pending_answers[0][0] if self._pending_answers else NEVER
 
     def processed(self, cause: str) -> JournalProcessed:
         """Return the paper account's progress report.
@@ -473,7 +469,6 @@ class PaperBook:
             held=[encode(answer) for _, _, answer in sorted(self._pending_answers, key=itemgetter(0, 1))],
             produced=sorted(self._produced),
             ended=sorted(self._ended),
-            is_moving=self.is_moving,
             commanded_at=self._commanded_at,
             unbooked=dict(sorted(self.unbooked.items())),
             knows_unbooked=self._knows_unbooked,
@@ -506,7 +501,8 @@ class PaperBook:
         self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
         self._knows_unbooked = state.knows_unbooked
         self._produced, self._ended = set(state.produced), set(state.ended)
-        self.offsets, self.is_moving, self._commanded_at = state.offsets, state.is_moving, state.commanded_at
+        self.offsets = state.offsets
+        self._commanded_at = state.commanded_at
         return True
 
     def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:

@@ -23,7 +23,6 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
@@ -41,7 +40,7 @@ from quorum.streams.kafka.reading import (
     read_events,
     read_journal,
 )
-from quorum.streams.kafka.records import entries_of, heads_of, is_moved, read_own, report_skipped
+from quorum.streams.kafka.records import entries_of, heads_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
@@ -91,10 +90,6 @@ class PaperExecutor(Part):
         self._new_books: set[str] = set()
         """Books without a journal entry so far."""
         self._retired: set[str] = set()
-        self._known: set[str] = set()
-        """Books whose accounts a recovery has looked for. The move of a retired one may be read again and again."""
-        self._has_newcomer = False
-        """Whether a book has moved here since the start, with an account that has to be restored."""
         self._next_offsets: dict[str, int] = {}
         self._is_behind = False
         self._awaited: dict[str, tuple[int, float]] = {}
@@ -111,21 +106,20 @@ class PaperExecutor(Part):
         Raises if the cluster fails or another executor takes over.
         """
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
-        while True:
-            self._next_snapshot = time.monotonic() + self._snapshot_every_s
-            self._new_books, self._retired, self._has_newcomer = set(), set(), False
-            yield from self._recover()
-            starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
-            with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
-                while not self._has_newcomer:
-                    yield 0 if self._preset_books or self._is_behind else GATHER_S  # a rehearsal waits for each turn
-                    self._turn()
-                    if diverged := [name for name, book in self.books.items() if book.has_diverged]:
-                        yield from self._rebuild(diverged)
-            self._save()
-            self._snapshots.finish()
-            if not self._has_newcomer:
-                return
+        self._next_snapshot = time.monotonic() + self._snapshot_every_s
+        self._new_books = set()
+        self._retired = set()
+        yield from self._recover()
+
+        starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
+        with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
+            while True:
+                yield 0 if self._preset_books or self._is_behind else GATHER_S  # a rehearsal waits for each turn
+                self._turn()
+                if diverged := [name for name, book in self.books.items() if book.has_diverged]:
+                    yield from self._rebuild(diverged)
+        self._save()
+        self._snapshots.finish()
 
     # Recovery
 
@@ -134,11 +128,10 @@ class PaperExecutor(Part):
 
         Raises KafkaError if the journal no longer contains the entries that a book needs.
         """
-        for topic in (JOURNAL, PAPER_FILLS):  # a book may be on its way here
+        for topic in (JOURNAL, PAPER_FILLS):  # an open transaction would hide the newest records
             await_commits(self._kafka, topic, self._partition)
         names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
-        self._known.update(names)
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
         for key, start in restore(self._kafka, self._partition, accounts, topic=ACCOUNTS).items():
             if not accounts[key].seq:
@@ -234,7 +227,7 @@ class PaperExecutor(Part):
         return {each.id: each for each in self._events_from(host, offset) if isinstance(each, OrderRequested)}
 
     def _has_unjournaled_fills(self) -> bool:
-        """Offsets alone do not show it, because those of a book that has moved here count a transaction marker."""
+        """Return whether the journal lacks a fill. Offsets alone do not show it, because not each has a record."""
         read = newest_position(self._kafka, self._partition).offsets.get(PAPER_FILLS, {}).get(str(self._partition), 0)
         return read < self._fills_end and any(True for _ in read_back(self._kafka, PAPER_FILLS, self._partition, read))
 
@@ -269,9 +262,6 @@ class PaperExecutor(Part):
         topic, offset = self._topics[cast("str", message.topic())], cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
         for event in _events(topic, message):
-            if type(event) is BookMoved and event.book not in self._known:
-                self._known.add(event.book)
-                self._has_newcomer = True
             book = self._book_of(event, topic)
             if book is None or offset < getattr(book.offsets, topic):
                 continue
@@ -433,9 +423,7 @@ class PaperExecutor(Part):
 
 
 def _events(topic: str, message: Message) -> list[Event]:
-    """Return the events in a record; none if it belongs elsewhere, or to the past of a book that has moved."""
-    if is_moved(message):
-        return []
+    """Return the events in a record; none if it belongs elsewhere."""
     if topic == JOURNAL:
         return entries_of(message)
     event = read_own(message, Event)

@@ -20,7 +20,7 @@ from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, FeedError, LogError, SecretError, UnreachableError
-from quorum.schemas.events.control import BookChangeRequested, BookMoved, clock_id
+from quorum.schemas.events.control import BookChangeRequested, clock_id
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
@@ -100,11 +100,10 @@ class BookFeeds(Part):
         plan: FeedPlan,
         health: Health,
         operator: str,
-        moved_from: EventLog | None = None,
     ) -> None:
-        """`moved_from` is the log that a book has just left. Streams without events here continue from there."""
         self._log, self._registry, self._names, self._plan = event_log, registry, names, plan
-        self._health, self._operator, self._moved_from = health, operator, moved_from
+        self._health = health
+        self._operator = operator
         self._alerts = SimpleQueue[FeedAlert]()
         self._outages: dict[str, UnreachableError] = {}
         """Why books wait for their history, by name."""
@@ -159,8 +158,7 @@ class BookFeeds(Part):
 
     def _fed(self, streams: Sequence[Stream]) -> set[Stream]:
         """Return the streams that have had an event."""
-        logs = filter(None, (self._log, self._moved_from))
-        return {stream for each in logs for stream in newest_events(each, streams)[0]}
+        return set(newest_events(self._log, streams)[0])
 
     def _alert(self, book: Book, severity: Severity, text: str) -> None:
         log.log(INFO if severity == "info" else WARNING, text, extra={"book": book.name})
@@ -180,7 +178,7 @@ class BookFeeds(Part):
         """Return whether the sequencer reads a book's market data, which its first clock entry shows."""
         newest = (entry for block in self._log.newest(JOURNAL, book.name) for entry in reversed(block))
         for entry in newest:
-            if isinstance(entry, BookChangeRequested | BookMoved):
+            if isinstance(entry, BookChangeRequested):
                 break
             if entry.id == clock_id(book.name, entry.observed_at):  # one that only ends a moment comes too early
                 return True
@@ -214,7 +212,5 @@ class BookFeeds(Part):
     def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedHost:
         feed = open_feed(name, settings)
         host = FeedHost(self._log, name, feed, self._health, stale_s=settings.stale_s, on_alert=self._alerts.put)
-        host.resume(ends, ())
-        if self._moved_from:
-            host.resume(*newest_events(self._moved_from, feed.streams))
+        host.resume(ends)
         return host

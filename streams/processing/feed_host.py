@@ -163,9 +163,9 @@ class FeedHost(Part):
         self._has_alerted = False
         health.probe(f"feed {name} is heard", self._silence)
 
-    def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
-        """Set where the streams in `since` start if the log has no events of them. `ids` count as already published."""
-        self._sink.resume(since, ids)
+    def resume(self, since: Mapping[Stream, Newest]) -> None:
+        """Set where the streams in `since` start if the log has no events of them."""
+        self._sink.resume(since, ())
 
     def turns(self) -> Turns:
         """Publish the feed's events. Raises LogError if the log does not accept them."""

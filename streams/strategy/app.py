@@ -81,7 +81,7 @@ class StrategyAgent:
             self._taken_over_at[partition], position = newest_record(self._kafka, partition)
             strategies.start(position.seqs)
         first = self._taken_over_at[partition]
-        needed = (each for each in records if each.offset >= first and not each.is_moved)
+        needed = (each for each in records if each.offset >= first)
         strategies.process(Batch(each.entries() or (), each.offset + 1) for each in needed)
         self._is_idle = True
         return first

@@ -26,11 +26,10 @@ from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
+from quorum.schemas.events.operations import ProcessingFailed, RecordRefused
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
 from quorum.streams.desk import bookhost
 from quorum.streams.embedded import host
-from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import FILE, AlreadyRunningError, Store
 from quorum.streams.paper.account import PaperBook
 from tests.agents.builders import at, make_book
@@ -304,21 +303,6 @@ def test_an_owner_whose_file_is_deleted_or_replaced_writes_nothing_more(rig: Rig
         rig.tick()
         with pytest.raises(ReplacedError, match=f"{name} was deleted"):
             rig.host.turn()
-
-
-def test_a_file_is_sealed_only_with_all_inputs_journaled_and_then_fences_every_writer(rig: Rig) -> None:
-    store = rig.log.store
-    rig.command(BookPaused)
-    assert not store.seal("there", rig.now)
-    rig.host.turn()
-    assert store.seal("there", rig.now)
-    assert store.seal("elsewhere", rig.now)
-    assert (store.fact("moved_to"), rig.log.has_book, EmbeddedLog.all()) == ("there", False, [])
-    rig.tick()
-    for write in (rig.host.turn, lambda: rig.command(KillSwitchPulled)):
-        with pytest.raises(ReplacedError):
-            write()
-    assert [each.text for each in rig.events(AlertRaised)][-1].startswith("paused")
 
 
 def test_a_file_that_is_no_log_is_one_sentence(tmp_path: Path) -> None:

@@ -349,18 +349,6 @@ def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureF
             assert f"stop {stop.level:.10g}" in quorum("status").out
 
 
-def test_status_shows_a_book_until_its_move_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
-    with running() as rig:
-        rig.open_position()
-        assert rig.log.store.seal("cluster", rig.now)
-        (shown,) = json.loads(quorum("status", "--json").out)["books"]
-        assert (shown["state"], Decimal(shown["positions"][BTC])) == ("no worker", rig.position)
-        assert "--move" in shown["reason"]
-        rig.log.store.set_fact("arrived", "cluster")
-        assert not rig.log.moving()
-
-
 # Events over HTTP
 
 

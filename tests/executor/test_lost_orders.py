@@ -38,7 +38,7 @@ def lose(case: Case, kept: int = 0) -> Case:
 
 
 def uncopied(case: Case) -> Case:
-    """Leave a log like that of a book which has just moved to Kafka."""
+    """Leave a log in which the executor has not yet copied the desk's requests."""
     case.fills[:] = [each for each in case.fills if not isinstance(each, RequestCopied)]
     case._journaled = len(case.fills)
     return case

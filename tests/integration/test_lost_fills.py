@@ -40,7 +40,7 @@ from quorum.streams.kafka.reading import (
     read_events,
     read_journal,
 )
-from quorum.streams.kafka.records import is_moved
+from quorum.streams.kafka.records import is_already_journaled
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack, places_of
 from quorum.streams.kafka_log import KafkaLog
@@ -95,7 +95,7 @@ def test_lost_records_come_back_once_and_are_not_journaled_again(
     assert complete_fills(kafka) == [Completed(BOOK.name, 4 - len(left))]
     assert complete_fills(kafka) == [Completed(BOOK.name, 0)]
     assert list(read_events(kafka, FILLS, N, Event)) == answers("abcd")
-    found = [(each.offset(), is_moved(each)) for each in read_back(kafka, FILLS, N, 0)]
+    found = [(each.offset(), is_already_journaled(each)) for each in read_back(kafka, FILLS, N, 0)]
     assert (found, bounds(kafka, FILLS, N)) == ([(at, at in skipped) for at in offsets], (0, end))
 
 
@@ -135,6 +135,14 @@ def lose_fills(kafka: Kafka) -> None:
 
 def remembered(kafka: Kafka, book: Book = BOOK) -> str:
     return "".join(each.id for each in history(kafka, book.name).events)
+
+
+def test_a_sequencer_skips_restored_records_whose_ids_it_has_forgotten(kafka: Kafka) -> None:
+    prepare(kafka, "a", [("a", 1), ("bc", 5), ("d", 1)])  # a sequencer has run since the loss
+    complete_fills(kafka)
+    with patch("quorum.streams.journal.writer.REMEMBERED_IDS", 1):
+        sequence(kafka, "e")
+    assert journaled(kafka) == "abcde"
 
 
 def test_a_loss_is_seen_although_another_book_has_made_the_topic_longer_than_before(kafka: Kafka) -> None:

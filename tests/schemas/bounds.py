@@ -117,7 +117,7 @@ NUMBERS = {
     "above zero": """
         CandlesPart.bar_s
         ActionApplied.new_shares ActionApplied.old_shares
-        BookMoved.entries BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
+        BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt ToolCalled.step Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
@@ -161,7 +161,7 @@ NUMBERS = {
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         QuestionAsked.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
-        BacklogFound.until BookMoved.last_at""",
+        BacklogFound.until""",
     "time or zero": """
         Target.until TargetsStated.bar_end HaltRequested.until
         HistoryGiven.adjusted_until PastBar.opened_at ValuePart.about TermsPart.asked_at
@@ -289,7 +289,6 @@ MAY_BE_EMPTY = """
     TextRejected.signature KillSwitchPulled.deployment KillSwitchPulled.signature RulesChanged.deployment
     RulesChanged.reason RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
     BookRetirementRequested.deployment BookRetirementRequested.signature HistoryGiven.deployment
-    BookMoved.deployment BookMoved.signature BookMoved.last_execution
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error

@@ -20,7 +20,7 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed
 from quorum.streams.journal.deletions import deletion_alert
-from quorum.streams.kafka.wire import MOVED, Position, frame_headers
+from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.ops.changes import change_request
 from quorum.streams.raw_records import Record, refusal
 from tests.cli.commands import quorum
@@ -106,7 +106,6 @@ def test_an_input_with_a_reason_to_be_absent_passes(rig: Rig, tmp_path: Path) ->
     }
     for name, topics in lakes.items():
         assert "every byte equal" in succeed("audit", cluster_lake(tmp_path / name, topics)), name
-    assert "every byte equal" in succeed("audit", cluster_lake(tmp_path / "moved", lost, (MOVED, b"")))
 
 
 def test_the_dead_letter_of_a_repeat_does_not_excuse_its_original(rig: Rig, tmp_path: Path) -> None:

@@ -156,7 +156,7 @@ def test_accepts_an_old_event_in_an_equally_old_record() -> None:
 def test_rejects_duplicates_of_the_newest_events_and_of_those_in_the_journal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.streams.journal.intake.REMEMBERED_IDS", 5)
     intake = Intake([ALPHA])
-    for first in (0, 100):  # the journal is read again when a book moves here
+    for first in (0, 100):  # the journal is read again whenever a sequencer reopens it
         intake.remember([identity(trade(first))])
         for number in range(first + 1, first + 12):
             for recent in range(max(first, number - 5), number):

@@ -11,7 +11,7 @@ from quorum.schemas.events.control import BookRetirementRequested, ClockTicked
 from quorum.streams.desk.worker import _joined
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import MOVED, Position, frame_headers
+from quorum.streams.kafka.wire import Position, frame_headers
 from tests.schemas.samples import sparse
 
 BOOK, NEIGHBOR, *_ = (name for name in map("b{}".format, range(99)) if partition_of(name) == 0)
@@ -30,7 +30,6 @@ def record(offset: int, seq: int, book: str = BOOK, kind: type[Event] = ClockTic
         pytest.param(record(2, 3, NEIGHBOR), id="other book"),
         pytest.param(record(2, 3, kind=BookRetirementRequested), id="command"),
         pytest.param(record(2, 3)._replace(value=b"?"), id="forged"),
-        pytest.param(record(2, 3)._replace(headers=[*record(2, 3).headers, (MOVED, b"1")]), id="moved"),
     ],
 )
 def test_only_routine_records_without_a_gap_are_joined(odd: JournalRecord) -> None:

@@ -44,7 +44,7 @@ from quorum.streams.embedded import archiver
 from quorum.streams.embedded.segment_writer import write_segment
 from quorum.streams.journal.deletions import deletion_halt
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, MOVED, Position, frame_headers
+from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
 from quorum.streams.lake.source import open_sources
 from tests.cli.commands import quorum, refusal
 from tests.connectors.lake.lakes import fill
@@ -70,9 +70,8 @@ def topics_of(rig: Rig) -> Topics:
     return found | {"ticks": [replace(tick, book="", seq=0) for tick in rig.entries(TradeTicked)]}
 
 
-def record(topic: str, offset: int, event: Event, *more: tuple[str, bytes]) -> KafkaRecord:
+def record(topic: str, offset: int, event: Event) -> KafkaRecord:
     headers = frame_headers(Position(seqs={event.book: event.seq}), 1) if topic == "journal" else []
-    headers += more
     return KafkaRecord(offset, event.observed_at // 10**6, 1, event.key.encode(), packed(headers), encode(event))
 
 
@@ -80,12 +79,12 @@ def partition_for(topic: str) -> int:
     return partition_of(NAME) if topic in {"journal", *BY_BOOK} else 0
 
 
-def cluster_lake(folder: Path, topics: Topics, *headers: tuple[str, bytes]) -> Path:
+def cluster_lake(folder: Path, topics: Topics) -> Path:
     """Archive each topic in up to three segments, as if it were on Kafka."""
     for topic, events in topics.items():
         archived = Chain(FolderStore(folder), topic, partition_for(topic))
         for lo, hi in pairwise(sorted({len(events) * n // 3 for n in range(4)})):
-            archived.commit(lo, hi, [record(topic, n, events[n], *headers) for n in range(lo, hi)])
+            archived.commit(lo, hi, [record(topic, n, events[n]) for n in range(lo, hi)])
     return folder
 
 
@@ -234,11 +233,6 @@ def test_a_halt_by_the_sequencer_needs_no_original(rig: Rig, tmp_path: Path) -> 
     last = topics["journal"][-1]
     topics["journal"].append(replace(deletion_halt("fills", NAME, last.seq, last.observed_at), seq=last.seq + 1))
     assert "the originals" not in succeed("audit", cluster_lake(tmp_path / "lake", topics))
-
-
-def test_entries_from_before_a_move_need_no_originals(rig: Rig, tmp_path: Path) -> None:
-    lake = cluster_lake(tmp_path / "lake", topics_of(rig) | {"control": [], "paper-fills": []}, (MOVED, b""))
-    assert "every byte equal" in succeed("audit", lake)
 
 
 @pytest.mark.parametrize("topic", ["journal", "orders", "paper-fills", "control"])

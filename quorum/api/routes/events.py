@@ -135,7 +135,7 @@ async def follow_orders(
 ) -> Json:
     """Return a live book's next orders and cancels, in the order in which they were decided.
 
-    Asking with each answer's `next_offset` gives every event exactly once, also across restarts and a move to Kafka.
+    Asking with each answer's `next_offset` gives every event exactly once, also across restarts.
     """
     source = sources.find(book)
     if source.kind != "live" or sources.follower is None:

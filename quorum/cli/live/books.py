@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import command_of, is_kafka_chosen, log_of, running_book, running_desk, send
+from quorum.cli.live_connection import command_of, log_of, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say, tell
 from quorum.display.output import data_output
@@ -287,7 +287,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     from quorum.streams.hosting.book_conflicts import check_admissible
     from quorum.streams.ops.change_preview import effects
 
-    check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())
+    check_admissible(event_log, registry, books)
     running = {book.name: book for book in registry.books}
     changed = []
     for book in books:

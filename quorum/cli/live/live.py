@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from functools import partial
 from getpass import getuser
@@ -12,11 +11,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.options import Overrides, Yes, refuse_options
-from quorum.cli.printing import say, tell
+from quorum.cli.printing import say
 
 if TYPE_CHECKING:
     from quorum.streams.hosting.service import Service
-    from quorum.streams.move_to_kafka import Move
     from quorum.streams.ops import changes
 
 Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
@@ -84,7 +82,6 @@ def live(
     alerts: Alerts = None,
     feeds: Feeds = "",
     serve: Annotated[bool, typer.Option("--serve", help="Serve the web UI on this machine.")] = False,
-    move: Annotated[bool, typer.Option("--move", help="Take the book over from `quorum paper`.")] = False,
     processes: Processes = None,
 ) -> None:
     """Trade live on Kafka, with all roles in one worker.
@@ -95,9 +92,6 @@ def live(
 
     The command connects to the Kafka cluster in QUORUM_KAFKA_BOOTSTRAP (default 127.0.0.1:9092), and creates missing
     topics. After a stop or a crash, the next start continues where this process ended.
-
-    --move stops a book that runs with `quorum paper`, and continues it on Kafka with its history and positions. If the
-    move is interrupted, repeat the command.
 
     For TLS and passwords, set QUORUM_KAFKA_SECURITY, QUORUM_KAFKA_CA_FILE, QUORUM_KAFKA_CERTIFICATE_FILE,
     QUORUM_KAFKA_KEY_FILE, QUORUM_KAFKA_SASL_MECHANISM, QUORUM_KAFKA_USERNAME and QUORUM_KAFKA_PASSWORD or
@@ -112,7 +106,7 @@ def live(
 
     Example: quorum live btc.yaml --warm-up s3://bucket/lake
 
-    Example: quorum live btc.yaml --move --feeds implied --serve
+    Example: quorum live btc.yaml --feeds implied --serve
     """
     from quorum.cli.live.book_files import load_live_book
     from quorum.cli.live.optional_parts import add_feeds, add_page
@@ -123,8 +117,6 @@ def live(
 
     if not lake:
         refuse_options(ctx, "a session without --lake", "every_s")
-    if move:
-        refuse_options(ctx, "--move", "start")
     tune_interpreter()
     read = [load_live_book(path, overrides) for path in books]
     service = Service(name, "live", port, host, keys_of(read))
@@ -132,36 +124,17 @@ def live(
         service.add_alerts(alerts)
     if lake:
         service.add_archiver(lake, every_s)
-    moving = service.move_of(read) if move else None
-    unfinished = moving if moving and not moving.is_done else None
-    starts = service.starts(read, unfinished, lake)
+    starts = service.starts(read, lake)
     running = [each.book for each in starts]
     if warm_up:
         service.add_warm_up(warm_up, running)
     if feeds:
-        add_feeds(service, running, None if feeds == "implied" else Path(feeds), "", moving.source if moving else None)
-    begin = partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
+        add_feeds(service, running, None if feeds == "implied" else Path(feeds))
+    begin = partial(_apply, service, starts, yes=yes)
     steps = [begin, add_page(service, None)] if serve else [begin]
     service.acts_as.append("operator")
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
     service.run(roles, start, *steps, processes=processes, books=running)
-
-
-def _move(service: Service, move: Move, start: changes.Start) -> None:
-    """Copy the book, and leave the rest of its move to a part that runs with the roles."""
-    from quorum.display.console import counted_progress
-    from quorum.storage.book.files import trust_books
-
-    trust_books([start.file])
-    with counted_progress("Copying the log") as progress:
-        move.prepare(progress)
-    service.parts["move"] = lambda: move
-    say(f"{move.source.where} is sealed and copied; {move.source.book} continues on {service.event_log.where}")
-    for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
-        tell(f"only resting orders protect its positions until `quorum ops worker executor BOOK.yaml --venue {venue}`")
-    if "feeds" not in service.parts:
-        tell("no feed runs in this process; unless another publishes the prices, add --feeds implied")
-    sys.stdout.flush()
 
 
 def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> None:

@@ -11,7 +11,6 @@ from quorum.cli.printing import tell
 from quorum.cli.serve import announce
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
-from quorum.streams.event_log import EventLog
 from quorum.streams.hosting.process import Process
 from quorum.streams.monitoring.pages import LOCAL
 
@@ -19,9 +18,7 @@ if TYPE_CHECKING:
     from quorum.api.served_books import Sources
 
 
-def add_feeds(
-    process: Process, books: Sequence[Book], file: Path | None, url: str = "", moved_from: EventLog | None = None
-) -> None:
+def add_feeds(process: Process, books: Sequence[Book], file: Path | None, url: str = "") -> None:
     """Add the feeds of a file and those that the books imply. Raises FeedError if one cannot start."""
     from quorum.connectors.feeds.from_instruments import TEST_VENUE, lacking_depth, unfed
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
@@ -32,8 +29,7 @@ def add_feeds(
     if ids := {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}:
         from quorum.testkit.venue.show import continued_market
 
-        past = [each for each in (process.past, moved_from) if each]
-        given |= process.opened.enter_context(continued_market(books, ids, past))
+        given |= process.opened.enter_context(continued_market(books, ids, process.past))
     plan = FeedPlan(given, url)
     if lacking := plan.check(books, process.registry.books):
         tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/guides/paper.md)")
@@ -41,7 +37,7 @@ def add_feeds(
     for book in books:
         for name in lacking_depth(book, planned):
             tell(f"{book.name} reads depth, but the feed {name} has none; see docs/guides/order-books.md")
-    process.add_feeds(books, plan, moved_from)
+    process.add_feeds(books, plan)
 
 
 def add_page(

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.live_connection import watched_logs
+from quorum.cli.live_connection import live_logs
 from quorum.cli.printing import print_json, say
 from quorum.schemas.errors import KafkaError
 
@@ -47,7 +47,7 @@ def status(
 
     console = Console()
     with ExitStack() as stack:
-        logs = watched_logs()
+        logs = live_logs()
         watchers = [each.watcher() for each in logs]
         missing = "".join(watcher.skip_missing_topics() for watcher in watchers)
         watchers = list(map(stack.enter_context, watchers))

@@ -39,8 +39,11 @@ CENTIMICRO_USD = Decimal("1E-8")
 """Precision of cost estimates."""
 
 _UNLISTED = (
-    *(control.BookChangeRequested, control.BookRetirementRequested, control.BookMoved),
-    *(control.HistoryGiven, control.AnalysisRequested, ReviewRequested),
+    control.BookChangeRequested,
+    control.BookRetirementRequested,
+    control.HistoryGiven,
+    control.AnalysisRequested,
+    ReviewRequested,
 )
 COMMANDS = tuple(kind for kind in EVENT_TYPES if issubclass(kind, control.Command) and kind not in _UNLISTED)
 

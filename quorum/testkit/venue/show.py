@@ -142,10 +142,10 @@ def playing_market(
 
 
 def continued_market(
-    books: Sequence[Book], ids: set[str], past: Sequence[EventLog]
+    books: Sequence[Book], ids: set[str], past: EventLog | None
 ) -> AbstractContextManager[dict[str, Kind]]:
-    """Restart the demo market for these instruments, from their last prices in the first log that has them."""
+    """Restart the demo market for these instruments, from their last prices in the log, if there is one."""
     instruments = list({each.id: each for book in books for each in book.instruments if each.id in ids}.values())
-    bars = [bar for each in past for bar in each.newest_of([(BarClosed, id) for id in ids])]
+    bars = list(past.newest_of([(BarClosed, id) for id in ids])) if past else []
     prices = {bar.key: bar.close for bar in reversed(bars) if isinstance(bar, BarClosed)}
     return playing_market(min(books, key=lambda book: book.features.bar_s), instruments, prices)

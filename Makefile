@@ -137,7 +137,6 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	    --output-file tests/training/requirements.lock
 	@$(COMPILE) --group sbom --output-file deploy/sbom.lock
 	@$(COMPILE) --group sdks --output-file tests/testkit/sdks.lock
-	@$(COMPILE) --group depth --output-file benchmarks/peers/depth.lock
 	@$(COMPILE) --group docs --output-file deploy/docs.lock
 	@$(COMPILE) --group infra --output-file tests/infra/requirements.lock
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file benchmarks/peers/ports.lock
@@ -179,7 +178,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 .PHONY: clean
 clean: ## Remove what the other targets have built
 	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
-	rm -rf .venv-llama-server .venv-ollama .venv-depth .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
+	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a
@@ -195,9 +194,8 @@ clean: ## Remove what the other targets have built
 
 # Other environments keep their locks beside what they serve. Only the first group gets Quorum itself.
 WITH_QUORUM = $(patsubst %,.venv-%/.ready,crosscheck local sbom train)
-TOOLS_ONLY = $(patsubst %,.venv-%/.ready,depth docs infra peers ports sdks)
+TOOLS_ONLY = $(patsubst %,.venv-%/.ready,docs infra peers ports sdks)
 .venv-crosscheck/.ready: tests/crosscheck/requirements.lock
-.venv-depth/.ready: benchmarks/peers/depth.lock
 .venv-docs/.ready: deploy/docs.lock
 .venv-infra/.ready: tests/infra/requirements.lock
 .venv-local/.ready: tests/local/requirements.lock

@@ -51,7 +51,6 @@ nav:
           - guides/series.md
           - guides/history.md
           - guides/universes.md
-          - guides/order-books.md
           - guides/producing.md
           - guides/feeds.md
           - guides/lake.md

@@ -152,7 +152,7 @@ class Backtest(Engine):
             self._published = {name: frame.series[name] for name in names if name in frame.series}
             yield frame
         if set(unquoted) == {DEPTH_IMBALANCE}:
-            raise ArchiveError(f"the archive has no depth for the series {DEPTH_IMBALANCE!r}; import it with --depth")
+            raise ArchiveError(f"the archive has no depth for the series {DEPTH_IMBALANCE!r}; replay a lake")
         if unquoted:
             raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
 

@@ -11,11 +11,10 @@ from typing import Literal
 import msgspec
 
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.common.frame import BAR, TRADE, Frame
 from quorum.replay.exchange.state import Moment, Seen
 from quorum.replay.exchange.tape import is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.events.market import sides_of
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
@@ -66,11 +65,8 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
         may_gap = not calendar or seen.last_at != starts_at or not calendar.closes_at(starts_at - 1)
     else:
         may_gap = calendar is not None and calendar.closes_at(seen.last_at) <= occurred_at
-    is_coarse, before = kind == TRADE and is_quoted(seen, occurred_at), seen.last_price
-    sides: tuple[dict[float, float], ...] = ()
-    if (kind == QUOTE or is_coarse) and (seen.has_depth or (frame.depth is not None and frame.depth[row])):
-        sides = sides_of((*values[:4], *frame.depth_of(row)) if kind == QUOTE else ())
-    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, sides, before)
+    is_coarse = kind == TRADE and is_quoted(seen, occurred_at)
+    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, seen.last_price)
 
 
 def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:

@@ -5,12 +5,14 @@ It shares no arithmetic with the matching, so a mistake there stops the run inst
 
 from __future__ import annotations
 
-from quorum.agents.common.frame import BAR, QUOTE
+from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.state import Moment, Working
 from quorum.schemas.errors import StoppedError
 
 FLOAT_ERROR = 1e-12
 """Relative error that the check allows for its own arithmetic."""
+_PRICES = {BAR: 4, QUOTE: 2, TRADE: 1}
+"""Number of prices with which the values of each kind of row begin."""
 
 
 def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, tick: float) -> None:
@@ -18,16 +20,11 @@ def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, t
     explain.
     """
     request = order.request
-    if row.kind == QUOTE:
-        shown = [*row.values[:2], *(row.offers(request.side) if row.sides else ())]
-    else:
-        shown = row.values[: 4 if row.kind == BAR else 1]
+    shown = row.values[: _PRICES[row.kind]]
     low, high = min(shown), max(shown)
     sign, best, worst = (1.0, low, high) if request.side == "buy" else (-1.0, -high, -low)  # higher is worse for both
     if request.order_type in ("limit", "take_profit"):  # it may get only its own price when the market jumps past that
         worst = max(worst, sign * order.level)
-    if order.walked_to is not None:  # it has used up the better levels of an earlier quote
-        worst = max(worst, sign * order.walked_to)
     rounding = tick + abs(price) * FLOAT_ERROR
     if not best - rounding <= sign * price <= worst + abs(worst) * slippage_bps / 10_000 + rounding:
         reason = (

@@ -23,7 +23,6 @@ from quorum.agents.common.triggers import level_of
 from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, shorter_way, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import Deal
-from quorum.replay.exchange.depth import UNKNOWN, is_overdue, offered, outlasts, priority, queue, reaching, take
 from quorum.replay.exchange.market_rules import History, Obstacle, day_offset_ns, is_locked, is_suspended, trading_day
 from quorum.replay.exchange.matching import (
     Hit,
@@ -80,8 +79,6 @@ class Listing:
         self._fills_at_once = clearing.book.execution.at == "same_close"
         self._has_rules = bool(self._instrument.price_limits_pct) or not self._instrument.same_day_sale
         self._day_offset_ns = 0 if self._instrument.same_day_sale else day_offset_ns(self.calendar)
-        if not self._instrument.has_volume:
-            self.held.taken = {}  # under earlier settings, depth may have counted
         self._traded: dict[Side, Decimal] = {}
         """Quantities that the book has bought and sold on the current row, if the venue caps them."""
         self.bounds: Prices = UNBOUNDED
@@ -155,7 +152,7 @@ class Listing:
         seen.last_price *= action.factor
         seen.previous_close *= action.factor
         if action.action == "split":
-            held.taken, held.bought = {}, new_lots(held.bought, action)
+            held.bought = new_lots(held.bought, action)
             held.lots = {
                 id: Lot(new_level(price, action) or ZERO, new_lots(quantity, action))
                 for id, (price, quantity) in held.lots.items()
@@ -171,7 +168,6 @@ class Listing:
         new, filled = restated(old, subtract(old.quantity, order.open), split)
         order.request, order.open = new, plain(subtract(new.quantity, filled))
         order.level *= split.factor
-        order.ahead, order.walked_to = None if order.ahead is None else UNKNOWN, None
         self._set_level(order, split.observed_at)
 
     # The path of a row
@@ -179,23 +175,21 @@ class Listing:
     def pass_row(self, moment: Moment) -> list[Event]:
         """Match the open orders against one bar or tick, and return the resulting events.
 
-        Each order fills at most once, or once per level of a recorded order book.
+        Each order fills at most once.
         """
         events: list[Event] = []
         opening = Leg("open", moment.values[0], moment.values[0])
         self._traded = self._traded_at_open(moment)
         self.held.traded_at_open = {}
         met, arriving, ended = self._meeting(moment, opening, events)
-        waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
+        waiting = self._open(met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
             waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
             self._pass_inside(waiting, moment, events)
         if moment.kind == BAR and (arriving or self._is_contract):
             arriving = self._close(waiting, arriving, moment, events)
-        for order in met if moment.sides else waiting + arriving:
-            if moment.sides and order.request.order_type == "limit" and not order.is_dormant:
-                queue(order, moment, self._traded.get(order.request.side, ZERO))
-            elif not order.is_dormant:
+        for order in waiting + arriving:
+            if not order.is_dormant:
                 order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
             if order.awaits_row and order.cancel_reason is None and is_offer(order):
                 self.await_row(order)
@@ -232,7 +226,7 @@ class Listing:
             values, self._traded = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)], {}
             bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False)
             hit = Hit(seen.last_price, "close")
-            self._trade(order, hit, bar, (at, at + self._latency_ns), order.open, events)
+            self._trade(order, hit, bar, (at, at + self._latency_ns), events, ignores_volume=True)
         return events
 
     def end_on_time(self, order: Working) -> list[Event]:
@@ -437,9 +431,6 @@ class Listing:
         order.request, order.level = replace(request, order_type="limit", trigger_price=None), float(limit)
         if moment.kind != BAR:
             order.active_at = moment.occurred_at
-        if moment.sides:
-            order.may_take = True
-            return True
         price = self._costs.reached(hit)
         order.may_take = order.is_taking = price <= limit if request.side == "buy" else price >= limit
         return not order.may_take
@@ -469,41 +460,9 @@ class Listing:
             if moment.kind != BAR:  # a tick that is older than the trigger shows prices that are gone
                 order.active_at = at
         if is_limit or not moment.is_coarse:  # a trade can trigger an order, but if there are quotes, only they fill it
-            self._execute(order, hit, moment, (at, observed_at), events)
+            self._trade(order, hit, moment, (at, observed_at), events)
         if triggers and order.open:
             self.await_row(order)
-
-    def _execute(self, order: Working, hit: Hit, moment: Moment, times: tuple[int, int], events: list[Event]) -> None:
-        """Fill an order from a row's volume or, on depth, from a quote's levels or what a trade leaves of the queue."""
-        side = order.request.side
-        if not moment.sides:
-            self._trade(order, hit, moment, times, None, events)
-        elif moment.kind == QUOTE:
-            self._walk(order, hit, moment, times, events)
-        elif (size := subtract(reaching(order, moment), traded := self._traded.get(side, ZERO))) > ZERO:
-            self._traded[side] = add(traded, self._trade(order, hit, moment, times, size, events))
-
-    def _walk(self, order: Working, hit: Hit, quote: Moment, times: tuple[int, int], events: list[Event]) -> None:
-        """Fill an order level by level, at the hit's price or worse. Less than a lot is added to the next level."""
-        worse, total, filled = max if order.request.side == "buy" else min, ZERO, ZERO
-        is_first = order.walked_to is None and hit.liquidity == "taker"
-        levels = list(offered(self.held, order, quote))  # a stop that empties its entry no longer counts as triggered
-        for level, size in levels:
-            price, total = worse(level, hit.price, order.walked_to or level), add(total, size)
-            if size:
-                there = replace(hit, price=price)
-                filled = add(filled, self._trade(order, there, quote, times, subtract(total, filled), events))
-            order.walked_to = None if order.is_dormant else price
-            if order.is_dormant or order.request.id not in self.held.orders:
-                break
-            if self._has_rules and not self._permitted(order, hit, quote, order.open):
-                order.walked_to = None  # it starts at the best level when it may trade again
-                break
-        else:
-            self.held.beyond_depth += is_first and (order.triggered or outlasts(order, quote))
-            if not is_first and is_overdue(order, quote):
-                filled = add(filled, self._trade(order, replace(hit, price=price), quote, times, order.open, events))
-        take(self.held, order.request.side, levels, filled, quote.occurred_at)
 
     def _trade(
         self,
@@ -511,10 +470,11 @@ class Listing:
         hit: Hit,
         moment: Moment,
         times: tuple[int, int],
-        size: Decimal | None,
         events: list[Event],
-    ) -> Decimal:
-        """Fill an order at one price, from `size` or else from the book's share of the row. Return the quantity."""
+        *,
+        ignores_volume: bool = False,
+    ) -> None:
+        """Fill an order at one price, up to the book's share of the row's volume. Append to `events`."""
         request, (at, observed_at) = order.request, times
         price = self._costs.price(order, hit, moment, at)
         allowed, reason = self._allowed(order, hit, moment, price)
@@ -524,9 +484,7 @@ class Listing:
             allowed = quantity
             reason = NO_CASH
         quantity = self._permitted(order, hit, moment, quantity) if may_wait and quantity else quantity
-        if size is not None:
-            quantity = quantity if quantity <= size else plain(floor_to_step(size, self._instrument.lot_size))
-        elif quantity and self._costs.share:
+        if quantity and self._costs.share and not ignores_volume:
             quantity = self._take_volume(quantity, request.side, moment)
         elif moment.kind == BAR and 0 < moment.values[4] < 10 * float(quantity) and self._instrument.has_volume:
             self.held.outsized += 1
@@ -544,7 +502,6 @@ class Listing:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
-        return quantity
 
     def _paid_for(self, order: Working, hit: Hit, moment: Moment, price: Decimal, wanted: Decimal) -> Decimal:
         """Return the part of a purchase that its share of the cash pays for; all of an order without a `max_cost`."""
@@ -651,8 +608,6 @@ class Listing:
                     return ZERO, PASSED
             if request.max_notional is None:
                 return order.open, ""
-            if moment.sides and moment.kind == QUOTE:  # a sale at lower levels is still worth the best bid
-                price = max(price, exact(moment.values[0]))
             most = floor_to_step(
                 divide(request.max_notional, multiply(price, instrument.multiplier)), instrument.lot_size
             )

@@ -41,12 +41,7 @@ class History(NamedTuple):
 
 
 def in_units(instrument: Instrument, row: Moment) -> Moment:
-    """Convert a bar's or tick's volume from money to shares or contracts, if needed.
-
-    Without real volumes, drop its depth.
-    """
-    if instrument.volume != "notional":
-        return replace(row, sides=()) if row.sides and not instrument.has_volume else row
+    """Convert a bar's or tick's volume from money to shares or contracts."""
 
     def units(money: float, price: float) -> float:
         return float(f"{money / abs(price) / float(instrument.multiplier):.14g}")  # 999.99… would lose a lot
@@ -54,8 +49,7 @@ def in_units(instrument: Instrument, row: Moment) -> Moment:
     values = row.values.copy()
     for size, price in _SIZE_AND_PRICE_COLUMNS[row.kind]:
         values[size] = units(values[size], values[price])
-    sides = tuple({price: units(size, price) for price, size in side.items()} for side in row.sides)
-    return replace(row, values=values, sides=sides)
+    return replace(row, values=values)
 
 
 def is_suspended(instrument: Instrument, row: Moment, history: History) -> bool:

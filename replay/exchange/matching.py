@@ -139,7 +139,7 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
 
     A stop trades when its trigger is touched, or at the first price if that is beyond it. So does a take-profit, but
     one that has arrived inside a bar waits for the next. A limit order takes what is on offer until it rests. After
-    that, it trades once the price goes through the limit or, if it has a place in the queue, reaches it.
+    that, it trades once the price goes through the limit.
     """
     buys, phase, start, end = order.request.side == "buy", leg.phase, leg.start, leg.end
     if buys and moment.kind == QUOTE:
@@ -162,11 +162,10 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
         is_marketable = moment.values[1] < level if buys else moment.values[2] > level  # throughout the bar
     else:
         is_marketable = phase == "open" and (first < 0.0 or moment.kind == QUOTE)
-    if order.may_take and (is_marketable or moment.sides):
-        return None if moment.sides and moment.is_coarse else Hit(end, phase)  # only a quote shows what it can take
-    is_queued = order.ahead is not None and bool(moment.sides)
-    is_reached = last < 0.0 or (is_queued and (moment.is_coarse or moment.values[0] < moment.values[1]))
-    return Hit(gap_price if phase == "open" else level, phase, "maker") if is_reached else None
+    if order.may_take and is_marketable:
+        return Hit(end, phase)
+    resting_price = gap_price if phase == "open" else level
+    return Hit(resting_price, phase, "maker") if last < 0.0 else None
 
 
 def stays_marketable(order: Working, moment: Moment) -> bool:

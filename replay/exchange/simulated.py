@@ -14,7 +14,7 @@ from math import fsum
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, Frame
+from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import exact
 from quorum.agents.common.snapshot import NEVER, pack, unpack
@@ -22,7 +22,6 @@ from quorum.replay.exchange.bar_path import moment_of
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.cross_margin import CrossMargin
-from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.funds import Funds
 from quorum.replay.exchange.instrument_orders import Listing, ending
 from quorum.replay.exchange.market_rules import in_units
@@ -86,7 +85,7 @@ class SimulatedExchange:
         """The number of things that need market data, such as open orders and margined positions.
 
         While it is 0, the caller may hold market data back. It also counts a pending start of overnight charges,
-        order-book liquidity that was used, and an entry that ended inside a bar.
+        and an entry that ended inside a bar.
         """
         orders = sum(len(self._state.held[k].orders) or 1 for k in self._with_orders)
         return orders + len(self._clearing.watched) + self._carry.awaits_row
@@ -113,7 +112,6 @@ class SimulatedExchange:
         """Where the simulation lacked market data or had to delay orders, for the run's warnings."""
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
-            "beyond_depth": sum(each.beyond_depth for each in held.values()),
             "outsized": sum(each.outsized for each in held.values()),
             "guessed_trails": sum(each.guessed_trails for each in held.values()),
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
@@ -142,7 +140,7 @@ class SimulatedExchange:
         if due < wake_at:  # only its last bar may still change the price of its settlement
             expires_at = self._clearing.costs[index].expires_at
             wake_at = 0 if due > expires_at + 1 else expires_at
-        if needs_row := listing.held.taken or listing.held.withdrawn or listing.held.is_awaited:
+        if needs_row := listing.held.withdrawn or listing.held.is_awaited:
             wake_at = 0
         trails_at = NEVER
         for order in orders.values():
@@ -151,7 +149,7 @@ class SimulatedExchange:
             if order.is_dormant:
                 continue
             trails_at = min(trails_at, order.active_at) if order.request.trails else trails_at
-            if not (order.triggered or order.may_take or order.awaits_row or order.ahead is not None):
+            if not (order.triggered or order.may_take or order.awaits_row):
                 bounds = tightened(bounds, order)
             elif order.active_at < wake_at:
                 wake_at = order.active_at
@@ -377,10 +375,8 @@ class SimulatedExchange:
         self, listing: Listing, moment: Moment, part: Callable[[Listing, Moment], list[Event]] = Listing.pass_row
     ) -> list[Event]:
         """Return the fills and cancels of a row or of a `part` of it, with their payments."""
-        if (instrument := self._book.instruments[listing.index]).volume != "units":
+        if (instrument := self._book.instruments[listing.index]).volume == "notional":
             moment = in_units(instrument, moment)
-        if listing.held.taken and moment.kind == QUOTE:
-            release(listing.held, moment)
         before, cost = listing.held.quantity, listing.held.cost
         events = part(listing, moment)
         if listing.held.withdrawn:

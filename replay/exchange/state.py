@@ -39,14 +39,8 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     may_gap: bool
     """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar that no
     calendar shows to follow the last one without a break."""
-    sides: tuple[dict[float, float], ...] = ()
-    """The bids and the asks, of which only a quote has any. Empty unless its instrument has quotes with depth."""
     price_before: float = 0.0
     """The last price before it; 0 if there is none."""
-
-    def offers(self, taker: Side) -> dict[float, float]:
-        """Return the order-book sizes by price, best first: the asks if `taker` is a buyer, and otherwise the bids."""
-        return self.sides[taker == "buy"]
 
 
 class Working(msgspec.Struct, eq=False, gc=False):
@@ -83,23 +77,8 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """What its fills would have paid without the minimum fee, if there are both."""
     informed_at: int = NEVER
     """Time of the latest price or news that may have led to it."""
-    ahead: Decimal | None = None
-    """Size that others have before it in the queue; None unless it has come to rest on depth."""
-    queued_at: int = 0
-    """Time of the newest quote that `ahead` reflects."""
-    walked_to: float | None = None
-    """The worst level that it has reached. A venue would have filled its rest beyond that."""
     has_waited: bool = False
     """Whether a rule of the market has kept it from filling."""
-
-
-class Taken(NamedTuple):
-    """The quantity that simulated fills have taken from one order-book level, and when a quote last
-    showed that level.
-    """
-
-    quantity: Decimal
-    seen_at: int
 
 
 class Lot(NamedTuple):
@@ -137,8 +116,6 @@ class Held(Position, kw_only=True):
     """The rates since the last price, before which the next bar may show a fill."""
     doubt: float = 0.0
     """What its fills would have cost more at their pessimistic prices, in the book's currency."""
-    taken: dict[tuple[Side, float], Taken] = msgspec.field(default_factory=dict)
-    """What recorded depth still shows although the book has taken it, by the book's side and the price."""
     traded_at_open: dict[Side, Decimal] = msgspec.field(default_factory=dict)
     """What the book has used of the volume of the bar that began at `opened_at`, whose open was traded ahead of it."""
     opened_at: int = 0
@@ -146,8 +123,6 @@ class Held(Position, kw_only=True):
     """A bar that its purchases meet only once the other instruments have theirs; see `funds`."""
     is_awaited: bool = False
     """Whether such a bar of another instrument waits for this one's."""
-    beyond_depth: int = 0
-    """Number of orders that were larger than all recorded levels."""
     pending_bar: Moment | None = None
     """A bar that its orders meet only once the other cross positions have theirs: a liquidation may come first."""
     unpriced_at: int = 0
@@ -187,7 +162,9 @@ class Held(Position, kw_only=True):
             closed = subtract(closed, lots.pop(name).quantity)
             for guard in self.orders.values():
                 if guard.request.protects == name:
-                    guard.is_dormant, guard.triggered, guard.awaits_row, guard.walked_to = True, False, False, None
+                    guard.is_dormant = True
+                    guard.triggered = False
+                    guard.awaits_row = False
         if opened:
             first_price, quantity = lots.get(entry) or (price, ZERO)
             lots[entry] = Lot(first_price, add(quantity, opened))
@@ -211,8 +188,6 @@ class Seen(msgspec.Struct, gc=False):
     """Open, high and low of the last row, if that is a bar."""
     unquoted_since: int = 0
     """Time of the first trade after the last quote; 0 if there is none."""
-    has_depth: int = 0
-    """1 once a quote has had depth."""
     earlier_price: float = 0.0
     """The last price from before `last_at`; 0 if there is none."""
     bars_have: int = 0

@@ -89,8 +89,6 @@ class Tape:
         else:
             starts_at, length_ns, price = at, 0, values[0] if kind == TRADE else 0.5 * (values[0] + values[1])
             seen.bars_have = 0
-            if frame.depth is not None and frame.depth[row]:
-                seen.has_depth = 1
         if kind != TRADE or not is_quoted(seen, at):
             seen.source, seen.unquoted_since = kind, 0
         elif not seen.unquoted_since:
@@ -206,12 +204,9 @@ class _Series:
         np.maximum(by, np.maximum(next_advance, _following(next_advance)), out=by)
         # `source` and `unquoted_since` come from the last quote, and the first and the newest trade since.
         keep(is_quote | (is_trade & (_preceding(is_quote) | (at > _following(at)))), until=is_quote)
-        # `bars_have` and `has_depth` need one row for each flag.
+        # `bars_have` needs one row for each flag.
         _, high, low, _, volume, _ = frame.values.T
-        flags = [is_bar & (volume > 0.0)[rows], is_bar & (high > low)[rows]]
-        if frame.depth is not None:
-            flags.append(frame.depth.astype(np.bool_)[rows])
-        for has_flag in flags:
+        for has_flag in (is_bar & (volume > 0.0)[rows], is_bar & (high > low)[rows]):
             keep(has_flag, until=has_flag)
         return by
 

@@ -153,7 +153,7 @@ class _WithoutFunding(SimulatedExchange):
 
 
 class _AtTheMiddle(Costs):
-    """Fills market orders and stops halfway between bid and ask, whatever the depth."""
+    """Fills market orders and stops halfway between bid and ask."""
 
     def price(self, order: Working, hit: Hit, row: Moment, at: int, /) -> Decimal:
         if row.kind == QUOTE and order.request.order_type in ("market", "stop"):

@@ -342,12 +342,12 @@ class PaperBook:
         """
         with_orders, instruments = self.exchange.asked, self._instruments
         relevant = [row for row in rows if row.key in with_orders]
-        quotes: dict[tuple[str, bool], Event] = {}
+        quotes: dict[str, Event] = {}
         since_quote: dict[str, list[Event]] = {}
         for row in (row for row in rows if row.key not in with_orders and row.key in instruments):
             kept = since_quote.setdefault(row.key, [])
             if type(row) is QuoteTicked:
-                quotes[row.key, bool(row.depth)] = row
+                quotes[row.key] = row
                 kept.clear()
             elif len(kept) > 1 and type(row) is type(kept[-1]) is type(kept[-2]) is TradeTicked:
                 kept[-1] = row

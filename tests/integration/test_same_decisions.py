@@ -97,8 +97,8 @@ def script(start: int) -> Iterator[Step]:
             yield settings(at + 2 * NS_PER_MS, mark_every_min=1)
         if second in commands:
             yield step(at + 2 * NS_PER_MS, commands[second][0], BOOK.name, operator="ann", **commands[second][1])
-        size, depth = (0.5, (price - 0.5, price + 0.5, 1e6, 1e6)) if second > 15 else (1e6, ())
-        sizes = {"bid_size": size, "ask_size": size, "depth": depth}
+        depth = (price - 0.5, price + 0.5, 1e6, 1e6) if second > 15 else ()
+        sizes = {"bid_size": 1e6, "ask_size": 1e6, "depth": depth}
         yield step(at + 20 * NS_PER_MS, QuoteTicked, BTC, bid=price - 0.1, ask=price + 0.1, **sizes)
 
 

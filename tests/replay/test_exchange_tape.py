@@ -31,7 +31,6 @@ def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) ->
         seen.unquoted_since = at
     bits = VOLUME * (values[4] > 0) | RANGE * (values[1] > values[2])
     seen.bars_have = seen.bars_have | bits if kind == BAR else 0
-    seen.has_depth |= bool(frame.depth_of(row))
     if day_offsets[i] != NEVER and (starts_at >= seen.next_day_at or length_ns >= NS_PER_DAY):
         seen.previous_close = seen.last_price
         seen.next_day_at = starts_at - (starts_at - day_offsets[i]) % NS_PER_DAY + NS_PER_DAY
@@ -42,20 +41,18 @@ def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) ->
 
 
 def random_frame(random: Random, names: tuple[str, ...], now: int) -> Frame:
-    """Return rows with equal times, late ones, gaps, and now and then a volume, a range or depth."""
+    """Return rows with equal times, late ones, gaps, and now and then a volume or a range."""
     feeds, late = random.choices(FEEDS, k=len(names)), random.choice((0.0, 0.3))
-    ints, values, depth = [], [], []
+    ints, values = [], []
     for _ in range(random.choice((1, 20, 150, 300))):
         now += random.choices((0, 10, 60, 30_000), (20, 20, 4, 1))[0] * NS_PER_S
         i, at = random.randrange(len(names)), now - (random.random() < late) * random.choice((10, 90)) * NS_PER_S
         (kind, length_ns), price = random.choice(feeds[i]), random.uniform(1, 100)
-        has_range, has_volume, has_depth = (random.random() < 0.04 for _ in range(3))
+        has_range, has_volume = (random.random() < 0.04 for _ in range(2))
         ints.append((kind, i, at - length_ns, at, now))
         values.append((price, price + has_range, price, price + has_range / 4, has_volume, length_ns))
-        depth.append(bytes(8) if kind == QUOTE and has_depth else b"")
     kinds, instrument, number, occurred_at, observed_at = np.array(ints).T
-    depths = np.array(depth, object) if any(depth) else None
-    return Frame(names, kinds, instrument, number, occurred_at, observed_at, np.array(values), depth=depths)
+    return Frame(names, kinds, instrument, number, occurred_at, observed_at, np.array(values))
 
 
 @pytest.mark.parametrize("seed", range(150))

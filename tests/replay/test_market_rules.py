@@ -58,7 +58,6 @@ def fills(rows: Sequence[Row], commands: dict[int, list[Command]], pct: float | 
 
 
 FIRST = day(0, 10, 10.1, 9.9, 10)
-DEEP = quote(TOMORROW, 9, 10, 600, 600)._replace(depth=(8.0, 20.0, 800.0, 800.0))
 
 
 @pytest.mark.parametrize(
@@ -68,9 +67,8 @@ DEEP = quote(TOMORROW, 9, 10, 600, 600)._replace(depth=(8.0, 20.0, 800.0, 800.0)
         ("notional", day(1, 10, volume=600), "3@10"),
         ("notional", trade(TOMORROW, 10, 600), "3@10"),
         ("notional", quote(TOMORROW, 5, 10, 1, 600), "3@10"),
-        ("notional", DEEP, "30@10 20@20"),
         ("ticks", day(1, 10, volume=600), "100@10"),
-        ("ticks", DEEP._replace(values=(9, 10, 1, 1, 0, 0)), "100@10"),
+        ("ticks", quote(TOMORROW, 9, 10, 1, 1), "100@10"),
         ("none", day(1, 10, volume=0), "100@10"),
         ("units", day(1, 10, 11, 9, 10, volume=0), "100@10"),
     ],
@@ -136,12 +134,6 @@ def test_only_older_shares_are_sold() -> None:
 def test_a_target_sells_on_the_next_day() -> None:
     sent: dict[int, list[Command]] = {1: [order("in", "buy", "2"), guard("t", "sell", target="11")]}
     assert fills([FIRST, day(1, 10, 12, 10, 11), day(2, 10.5)], sent, same_day_sale=False) == "2@10 -2@10.5"
-
-
-def test_a_sale_that_has_waited_gets_the_best_level() -> None:
-    rows = [DEEP._replace(occurred_s=TOMORROW + after) for after in (0, 1, 2, DAY_S)]
-    sent: dict[int, list[Command]] = {1: [order("in", "buy")], 2: [order("out", "sell", reduce=True)]}
-    assert fills(rows, sent, same_day_sale=False) == "1@10 -1@9"
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,6 @@ by their values.
 from __future__ import annotations
 
 import re
-from itertools import count, takewhile
 
 import numpy as np
 import pyarrow as pa
@@ -27,8 +26,6 @@ CLOCK = "time_of_day"
 """Column that completes a `ts` which has only the date."""
 OTHER = "other "
 """What the name of each further column of a table of series begins with."""
-LEVEL = "level "
-"""Followed by a place in `QuoteTicked.depth`, the name of the column with that number."""
 REQUIRED = {
     "bars": OHLC,
     "quotes": ("bid", "ask"),
@@ -50,11 +47,11 @@ _VALUE_NAMES = {
     for name in SYNONYMS[kind].get(field, ())
 }
 MANY_COLUMNS = 50
-_LEVELS = (
-    "bid_px_{0:02} ask_px_{0:02} bid_sz_{0:02} ask_sz_{0:02}",
-    "bids[{0}].price asks[{0}].price bids[{0}].amount asks[{0}].amount",
+_BEST_LEVELS = (
+    ("bid_px_00", "ask_px_00", "bid_sz_00", "ask_sz_00"),
+    ("bids[0].price", "asks[0].price", "bids[0].amount", "asks[0].amount"),
 )
-"""Columns of a level of the order book at Databento and at Tardis."""
+"""Columns of the best bid and ask in the order book snapshots of Databento and of Tardis."""
 Picked = dict[str, pa.ChunkedArray]
 """Columns of a source under the names of `SYNONYMS`, and `ROW`. Their values are still those of the source."""
 
@@ -73,8 +70,8 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
     is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
     guessed = named_by_values(table) if is_unnamed else {}
     told = {field: name for field, name in guessed.items() if name not in mapping.values()} | mapping
-    if levels := _levels(table):
-        told = dict(zip(("bid", "ask", "bid_size", "ask_size"), levels[0], strict=True)) | told
+    for best in filter(set(table.column_names).issuperset, _BEST_LEVELS):
+        told = dict(zip(("bid", "ask", "bid_size", "ask_size"), best, strict=True)) | told
     bars = _named("bars", table, told)
     if (rows := _in_rows(table, bars, told, batch)) is not table:
         table, bars = rows, _named("bars", rows, told)
@@ -99,12 +96,11 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
     if unknown := mapping.keys() - {*SYNONYMS[kind], CLOCK, "symbol"}:
         raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
     names = set(map(plain, table.column_names))
-    flags = _snapshot_flags(table, named, batch) if kind == "trades" else {}
+    _refuse_order_book_changes(table, named, batch)
     _find_times(table, named, batch)
     if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
         batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
     picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
-    picked |= _depth(table, levels, batch) if kind == "quotes" and levels[1:] else flags
     if kind == "series":
         return picked | {OTHER + name: table[name] for name in table.column_names if name not in (ROW, *named.values())}
     if "symbol" in picked and "series" in names:  # in India, a company's bonds have the symbol of its shares
@@ -122,32 +118,16 @@ def _with_dates_renamed(table: pa.Table, mapping: dict[str, str]) -> pa.Table:
     return table
 
 
-def _snapshot_flags(table: pa.Table, named: dict[str, str], batch: Batch) -> Picked:
-    """Return `is_snapshot` and set the batch's kind, if what looks like trades are changes of an order book."""
-    names = {plain(name): name for name in table.column_names}
-    are_changes = names.keys() & {"update_id", "is_snapshot"}
-    if are_changes and "side" in named and mostly(table[named["side"]], "(?i)^(bid|ask)$"):
-        batch.report.kind, name = "quotes", names.get("is_snapshot")
-        return {"is_snapshot": table[name] if name else pa.chunked_array([pa.nulls(len(table))])}
-    if not batch.settings.mapping and (are_changes or {"order_id", "action"} <= names.keys()):
-        raise ArchiveError(
-            "contains order book changes, but they are not price levels marked bid or ask; import snapshots"
-        )
-    return {}
-
-
-def _levels(table: pa.Table) -> list[list[str]]:
-    """Return the columns of each level of an order book, best first."""
-    has = set(table.column_names).issuperset
-    return max(([*takewhile(has, (form.format(n).split() for n in count()))] for form in _LEVELS), key=len)
-
-
-def _depth(table: pa.Table, levels: list[list[str]], batch: Batch) -> Picked:
-    """Return the columns of the wanted levels behind the best."""
-    batch.used.add("depth")
-    batch.note(f"levels of the order book: {min(batch.settings.depth, len(levels))} of {len(levels)} (--depth)")
-    further = (name for level in levels[1 : batch.settings.depth] for name in level)
-    return {f"{LEVEL}{n}": table[name] for n, name in enumerate(further)}
+def _refuse_order_book_changes(table: pa.Table, named: dict[str, str], batch: Batch) -> None:
+    """Raise ArchiveError if what looks like trades are changes of an order book. `--map` overrules a mere suspicion."""
+    if batch.kind != "trades":
+        return
+    names = set(map(plain, table.column_names))
+    has_updates = bool(names & {"update_id", "is_snapshot"})
+    is_certain = has_updates and "side" in named and mostly(table[named["side"]], "(?i)^(bid|ask)$")
+    is_suspected = has_updates or {"order_id", "action"} <= names
+    if is_certain or (is_suspected and not batch.settings.mapping):
+        raise ArchiveError("contains order book changes, which are not ticks; import trades, or the best bids and asks")
 
 
 def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:

@@ -12,13 +12,12 @@ import pyarrow.compute as pc
 from quorum.archive.importers.bar_prices import bar_prices
 from quorum.archive.importers.batch import WRITTEN_SYMBOL, Batch
 from quorum.archive.importers.clues import of_rows
-from quorum.archive.importers.column_mapping import CLOCK, LEVEL, Picked
+from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.column_types import booleans, floats, integers, sides, times
 from quorum.archive.importers.corporate_actions import ACTIONS, has_no_actions, note_actions_known, note_adjustment
 from quorum.archive.importers.file_names import symbol_in
 from quorum.archive.importers.numbers import is_blank, numbers
-from quorum.archive.importers.order_book import quotes_of_changes
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import BLANK, Adjustment
 from quorum.archive.importers.symbols import instruments, of_symbol
@@ -41,10 +40,7 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     """
     picked = of_symbol(picked, batch)
     batch.time_cells = pa.table({name: picked[name] for name in (ROW, "ts", CLOCK, "observed_at") if name in picked})
-    if "is_snapshot" in picked:
-        picked = quotes_of_changes(with_times(picked, batch), batch)
-    else:
-        picked = with_times(_with_prices(picked, batch), batch)
+    picked = with_times(_with_prices(picked, batch), batch)
     picked, written = _oldest_first(picked)
     kind, rows = batch.kind, len(picked[ROW])
     batch.report.rows_read = rows + batch.report.rows_dropped
@@ -60,8 +56,6 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
             columns[WRITTEN_SYMBOL] = picked["symbol"]
     else:
         columns |= event_times(picked, batch, subject)
-    if "depth" in picked:
-        columns["depth"] = picked["depth"]
     if kind == "trades":
         columns["side"] = _side(picked, batch)
     if kind == "funding":
@@ -131,22 +125,14 @@ def _oldest_first(picked: Picked) -> tuple[Picked, pa.ChunkedArray]:
 
 def _values(picked: Picked, batch: Batch) -> Picked:
     """Return the prices and sizes as floats."""
-    levels = [name for name in picked if name.startswith(LEVEL)]
-    columns = numbers({name: column for name, column in picked.items() if name in _VALUES or name in levels}, batch)
-    for price, size in (levels[n : n + 3 : 2] for n in range(len(levels)) if n % 4 in (0, 1)):
-        is_empty = pc.or_kleene(is_blank(picked[size]), pc.equal(columns[size], 0.0))
-        columns |= {name: pc.if_else(is_empty, 0.0, columns[name]) for name in (price, size)}
+    columns = numbers({name: column for name, column in picked.items() if name in _VALUES}, batch)
     prices = columns.keys() & set(_PRICES)
     if batch.vendor.scale > 1 and all(_are_whole(picked[name], columns[name]) for name in prices):
-        prices |= {*levels[::4], *levels[1::4]}
         columns |= {name: pc.divide(columns[name], float(batch.vendor.scale)) for name in prices}
         batch.note(f"prices are divided by {batch.vendor.scale:,}, by which {batch.vendor.name} multiplies them")
     if batch.vendor.lot > 1 and "volume" in columns and "volume" not in batch.settings.mapping:
         columns["volume"] = pc.round(pc.multiply(columns["volume"], batch.vendor.lot))
         batch.note(f"the volume is multiplied by {batch.vendor.lot}, because {batch.vendor.name} counts lots")
-    if levels:
-        flat = np.column_stack([columns.pop(name).to_numpy() for name in levels]).ravel()
-        columns["depth"] = pa.ListArray.from_arrays(np.arange(0, len(flat) + 1, len(levels)), flat)
     for name in _SIZES.get(batch.kind, ()):
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))

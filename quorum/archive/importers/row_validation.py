@@ -8,16 +8,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.column_checks import CHECKS, OUTSIDE_RANGE, Mask, bad_depth, faults
+from quorum.archive.column_checks import CHECKS, OUTSIDE_RANGE, Mask, faults
 from quorum.archive.importers.bar_ranges import widen_ranges
 from quorum.archive.importers.batch import Batch, set_column
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import CONFLICT, DUPLICATE, MINOR
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
-from quorum.archive.layout import DEPTH, MARKET_KINDS, SCHEMAS, by_value, with_depth
+from quorum.archive.layout import MARKET_KINDS, SCHEMAS, by_value
 from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.events.market import BAD_DEPTH
 from quorum.schemas.fields import EARLIEST_NS
 
 MINOR_VOLUME, MINOR_DEVIATION = 0.1, 0.1
@@ -51,7 +50,7 @@ def examine(batch: Batch) -> pa.Table:
     batch.report.rows_kept = batch.table.num_rows
     if batch.table.num_rows:
         measure(batch)
-    return batch.table.select(with_depth(SCHEMAS[batch.kind], batch.table).names)
+    return batch.table.select(SCHEMAS[batch.kind].names)
 
 
 def _keep_requested_time(batch: Batch) -> None:
@@ -111,8 +110,6 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
     for check, broken in faults(batch.kind, columns, lambda: signed):
         if check.reason != OUTSIDE_RANGE:  # see `widen_ranges`
             yield check.field, check.reason, broken
-    if DEPTH.name in batch.table.column_names:
-        yield DEPTH.name, BAD_DEPTH, bad_depth(batch.table)
 
 
 def _drop_duplicates(batch: Batch) -> None:

@@ -31,7 +31,6 @@ _OPTIONAL = {
     "interval_ns": ("--interval", "bars"),
     "clock_skew_ms": ("--clock-skew", "files with receive times"),
     "delay_ms": ("--delay-ms", "files without receive times"),
-    "depth": ("--depth", "raw recordings of Binance, and tables of order books or their changes"),
     "keep_suspicious": ("--keep-suspicious", "LEAN's ticks"),
 }
 """Settings that only some files need, with their option and what it is for."""
@@ -73,8 +72,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Correction added to receive times. `auto` computes how far the recorder's clock was behind."""
     delay_ms: int = 0
     """Assumed delay between an event and its receipt, if the source has no receive times."""
-    depth: int = 1
-    """Most levels of each side of the order book that a quote carries."""
     keep_suspicious: bool = False
     max_lost_pct: float = 1.0
     """Largest share of a source's rows that may be lost; see `Report.losses`."""

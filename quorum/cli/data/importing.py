@@ -20,7 +20,6 @@ from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.display import formats
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.fields import MAX_LEVELS
 from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
@@ -123,7 +122,6 @@ def import_(
             help="Milliseconds from an event until you could know it, if the file has no receive times.", min=0
         ),
     ] = 0,
-    depth: Annotated[int, typer.Option(help="Number of order book levels to keep.", min=1, max=MAX_LEVELS)] = 1,
     keep_suspicious: Annotated[
         bool,
         typer.Option(
@@ -173,7 +171,6 @@ def import_(
         interval_ns=parse_interval(interval) if interval else 0,
         clock_skew_ms=_skew(clock_skew),
         delay_ms=delay_ms,
-        depth=depth,
         keep_suspicious=keep_suspicious,
         max_lost_pct=max_lost_pct,
         start_ns=parse_time(start),

@@ -36,7 +36,7 @@ def add_feeds(process: Process, books: Sequence[Book], file: Path | None, url: s
     planned = plan.feeds(books)
     for book in books:
         for name in lacking_depth(book, planned):
-            tell(f"{book.name} reads depth, but the feed {name} has none; see docs/guides/order-books.md")
+            tell(f"{book.name} reads depth, but the feed {name} has none; see docs/guides/feeds.md")
     process.add_feeds(books, plan)
 
 

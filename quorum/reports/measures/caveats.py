@@ -128,7 +128,7 @@ def _of_execution(book: Book) -> Iterator[str]:
         )
     if book.execution.rests:
         yield (
-            "Limit entries were last in the queue: without depth, they filled only when the price went through them."
+            "Limit entries were last in the queue: they filled only when the price went through them."
             " On bars, an order fills only if it rests through a bar's close, and the spread is unknown."
         )
     if any(each.roll_to for each in book.instruments):
@@ -375,11 +375,6 @@ def of_exchange(facts: Mapping[str, Any], orders: int) -> Iterator[str]:
         yield (
             f"The liquidation at {formats.moment(at)} UTC counts {name} at an older price, because it has no bar then."
             " If its market was open, the account may have survived; import that bar."
-        )
-    if beyond := facts.get("beyond_depth"):
-        yield (
-            f"Orders that were larger than the recorded depth: {beyond:,}. Their rest waited for later quotes, and may"
-            " have paid too little; import more levels with --depth, or trade less."
         )
 
 

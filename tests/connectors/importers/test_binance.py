@@ -9,11 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.agents.common.frame import Frame
-from quorum.archive.reader.archive import open_archive
 from quorum.schemas.errors import ArchiveError
 from tests.connectors.importers.files import TICKS, imported, rows, text_file
-from tests.replay.venue import COIN, book_of
 
 MS = 1_723_161_256_361
 
@@ -93,48 +90,17 @@ def test_rejects_a_truncated_recording(tmp_path: Path) -> None:
     assert not (tmp_path / "archive").exists()
 
 
-DEEP = msgspec.structs.replace(TICKS, instrument=COIN, depth=2)
-
-
-def snapshot(number: int) -> str:
-    levels = {"bids": [["9", "1"], ["8", "2"], ["7", "3"]], "asks": [["10", "1"], ["11", "2"]]}
-    return f"{MS * 10**6} {json.dumps({'lastUpdateId': number} | levels)}\n"
-
-
-def change(first: int, last: int, *bid: str, **other: Any) -> str:
-    data: dict[str, Any] = {"s": "BTCUSDT", "U": first, "u": last, "b": [bid], "a": []} | other
-    return line("btcusdt@depth@100ms", **data)
-
-
-@pytest.mark.parametrize(
-    ("fault", "note"),
-    [
-        (change(8, 8, "9", "1"), "a gap"),
-        (change(7, 8, "9", "1", pu=7), "a gap"),
-        (change(7, 8, "12", "1"), "a crossed"),
-    ],
-    ids=["spot", "futures", "crossed"],
-)
-def test_depth_ends_at_a_fault_and_returns_with_a_snapshot(tmp_path: Path, fault: str, note: str) -> None:
-    before = change(1, 2, "8", "7") + change(3, 5, "9", "0") + snapshot(3) + quote(6) + change(6, 6, "7", "4")
-    after = change(9, 9, "7", "5") + quote(9) + snapshot(9) + change(10, 10, "8", "6")
-    (report,) = imported(text_file(tmp_path / "r.raw", before + fault + after), DEEP)
-    frame = Frame.joined(open_archive(tmp_path / "archive", book_of()).frames(3), (COIN,))
-    found = {frame.number[row]: frame.depth_of(row) for row in range(len(frame))}
-    assert found == {5: (7, 11, 3, 2), 6: (7, 11, 4, 2), 9: (), 10: (8, 11, 6, 2)}
-    assert f"times that {note}" in str(report.notes)
-
-
-@pytest.mark.parametrize(("more", "why"), [("", "no snapshot"), (change(2, 2, "9", "1", s="ETHUSDT"), "each symbol")])
-def test_depth_that_cannot_be_rebuilt_is_refused(tmp_path: Path, more: str, why: str) -> None:
-    with pytest.raises(ArchiveError, match=why):
-        imported(text_file(tmp_path / "r.raw", quote(1) + change(1, 1, "9", "1") + more), DEEP)
-
-
-def test_databentos_levels_are_scaled_and_an_undefined_one_is_empty(tmp_path: Path) -> None:
+def test_a_snapshot_of_databento_gives_its_best_level_scaled(tmp_path: Path) -> None:
     names = ",".join(f"{name}_0{n}" for n in range(2) for name in ("bid_px", "ask_px", "bid_sz", "ask_sz"))
     head = f"ts_recv,ts_event,rtype,publisher_id,instrument_id,action,side,depth,price,size,{names}"
     row = f"{MS}000000,{MS}000000,10,1,7,A,B,0,9000000000,1,9000000000,10000000000,1,2,8000000000,{2**63 - 1},3,0"
-    imported(text_file(tmp_path / "x.csv", f"{head}\n{row}\n"), DEEP)
-    (frame,) = open_archive(tmp_path / "archive", book_of()).frames()
-    assert (*frame.values[0, :4], *frame.depth_of(0)) == (9, 10, 1, 2, 8, 0, 3, 0)
+    imported(text_file(tmp_path / "x.csv", f"{head}\n{row}\n"), TICKS)
+    (found,) = rows(tmp_path / "archive", "quotes")
+    assert [found[name] for name in ("bid", "ask", "bid_size", "ask_size")] == [9, 10, 1, 2]
+
+
+def test_a_snapshot_of_tardis_gives_its_best_level(tmp_path: Path) -> None:
+    names = [f"{side}[{n}].{what}" for n in range(2) for side in ("asks", "bids") for what in ("price", "amount")]
+    imported(text_file(tmp_path / "x.csv", f"timestamp,{','.join(names)}\n{MS}000,10,2,9,1,11,4,8,3\n"), TICKS)
+    (found,) = rows(tmp_path / "archive", "quotes")
+    assert [found[name] for name in ("bid", "ask", "bid_size", "ask_size")] == [9, 10, 1, 2]

@@ -168,8 +168,9 @@ def test_corrects_receive_times_of_a_clock_that_was_behind(tmp_path: Path) -> No
     assert report.dropped["observed_at lies more than 1 s before occurred_at"].rows == 20
 
 
-def test_rejects_order_book_changes_of_unknown_sides(tmp_path: Path) -> None:
-    content = "recv_ns,event_ns,update_id,side,price,size\n1500000000000000000,1500000000000000000,1,0,10,1\n"
+@pytest.mark.parametrize("side", ["0", "bid"])
+def test_rejects_order_book_changes(tmp_path: Path, side: str) -> None:
+    content = f"recv_ns,event_ns,update_id,side,price,size\n1500000000000000000,1500000000000000000,1,{side},10,1\n"
     with pytest.raises(ArchiveError, match="contains order book changes"):
         imported(text_file(tmp_path / "d.csv", content), TICKS)
 

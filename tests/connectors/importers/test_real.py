@@ -49,14 +49,6 @@ def test_spot_quotes_are_corrected_by_the_clock_skew_of_the_trades(shared_data: 
     assert 1_200 <= trades.clock_skew_ms == quotes.clock_skew_ms <= 1_400
 
 
-def test_recorded_changes_rebuild_the_venues_own_quotes(shared_data: Data, tmp_path: Path) -> None:
-    found = []
-    for name in ("depth", "bookticker"):
-        imported(shared_data(f"ticks/binance_usdm_btcusdt_20240808_{name}.parquet"), FUTURES, tmp_path / name)
-        found.append({(x["bid"], x["ask"], x["bid_size"], x["ask_size"]) for x in rows(tmp_path / name, "quotes")})
-    assert len(found[0] & found[1]) > 0.99 * len(found[0]) > 1_000
-
-
 def test_imports_a_day_of_spy_trades(shared_data: Data, tmp_path: Path) -> None:
     path = shared_data("lean/equity/usa/tick/spy/20131007_trade.zip")
     (report,) = imported(path, Settings(kind="ticks", instrument="SPY/USD@us"), tmp_path, dry=True)

@@ -27,7 +27,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
-from quorum.schemas.events.market import DEPTH_IMBALANCE
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.host import Host
@@ -144,15 +143,12 @@ class Backtest(Engine):
             if reader and not n:
                 require_series(reader.inputs.graph, reader.inputs.read, frame)
             if unquoted and QUOTE in frame.kind:
-                has_depth = frame.depth is not None and any(frame.depth)
-                unquoted = [name for name in unquoted if name == DEPTH_IMBALANCE and not has_depth]
+                unquoted = []
             for name in names:
                 if name not in frame.series and name not in QUOTED:
                     raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
             self._published = {name: frame.series[name] for name in names if name in frame.series}
             yield frame
-        if set(unquoted) == {DEPTH_IMBALANCE}:
-            raise ArchiveError(f"the archive has no depth for the series {DEPTH_IMBALANCE!r}; replay a lake")
         if unquoted:
             raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
 

@@ -221,7 +221,7 @@ class Engine:
         """Journal rows [lo, hi), and before each whatever comes first. The exchange sees a row before the desk does."""
         desk, exchange, watched = self.desk, self.exchange, self._watched
         for i, row in enumerate(frame.rows(lo, hi), lo):
-            kind, k, _, occurred_at, observed_at, values, _, _ = row
+            kind, k, _, occurred_at, observed_at, values, _ = row
             if self._closed and observed_at > desk.now:
                 self._answer(desk.now)
             if observed_at >= self._due or observed_at > desk.due:
@@ -286,7 +286,7 @@ class Engine:
         Otherwise it learns of them only as the bars close. A fully invested book would then sell on one day, and buy on
         the next.
         """
-        desk, (_, k, start, end, _, values, _, _) = self.desk, frame.row(lo)
+        desk, (_, k, start, end, _, values, _) = self.desk, frame.row(lo)
         calendar = desk.listed[k].calendar
         opens_at, closes_at = calendar.span_of_bar(start, end, int(values[5])) if calendar else (start, end)
         if (until := opens_at + opening_ns(opens_at, closes_at) // 2) <= opens_at:

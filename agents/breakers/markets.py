@@ -15,7 +15,7 @@ def measure_row(desk: Desk, holding: Holding, row: Row, close_before: float) -> 
 
     `close_before` is the prior close.
     """
-    kind, _, _, _, _, values, _, _ = row
+    kind, _, _, _, _, values, _ = row
     settings, market = desk.book.breakers, holding.market
     if settings.flash_move_pct and close_before and market.close != close_before:
         board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), holding)
@@ -30,7 +30,7 @@ def _move_pct(desk: Desk, holding: Holding, row: Row) -> float:
 
     A bar does not say whether its high or its low came first. Its range counts as a fall, the smaller percentage.
     """
-    kind, _, _, occurred_at, observed_at, values, _, _ = row
+    kind, _, _, occurred_at, observed_at, values, _ = row
     first, high, low, close = values[:4] if kind == BAR else [holding.market.price] * 4
     slot_ns, ended_at = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS, min(occurred_at, observed_at)
     slot = ended_at // slot_ns

@@ -107,15 +107,13 @@ def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = Fal
 
 
 def per_shares(frame: Frame, shares: Floats) -> Frame:
-    """Return market data with each row's prices multiplied, and its sizes divided, by that row's factor in `shares`."""
+    """Return market data with each row's prices multiplied, and its sizes divided, by that row's factor in `shares`.
+
+    The quotes' depth is left out.
+    """
     values = frame.values.copy()
     for kind, (prices, sizes) in _COLUMNS.items():
         rows = np.flatnonzero((frame.kind == kind) & (shares != 1.0))
         values[rows, prices] *= shares[rows, None]
         values[rows, sizes] /= shares[rows, None]
-    if (depth := frame.depth) is not None:
-        depth = depth.copy()
-        for row in np.flatnonzero(depth.astype(np.bool_) & (shares != 1.0)):
-            levels = np.frombuffer(depth[row]).reshape(-1, 4)
-            depth[row] = np.hstack((levels[:, :2] * shares[row], levels[:, 2:] / shares[row])).tobytes()
-    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series, depth)
+    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series)

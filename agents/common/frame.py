@@ -22,8 +22,8 @@ Ints = npt.NDArray[np.int64]
 Depths = npt.NDArray[np.object_]
 """The `depth` of each row's quote, as the bytes of its floats; empty for other rows."""
 
-Row = tuple[int, int, int, int, int, list[float], str, bytes]
-"""One market event of a `Frame`: kind, instrument, number, occurred_at, observed_at, values, id and depth."""
+Row = tuple[int, int, int, int, int, list[float], str]
+"""One market event of a `Frame`: kind, instrument, number, occurred_at, observed_at, values and id."""
 
 BAR, TRADE, QUOTE = 0, 1, 2
 """Kinds of rows."""
@@ -159,19 +159,14 @@ class Frame:
 
     def rows(self, lo: int = 0, hi: int | None = None) -> Iterator[Row]:
         """Return rows [lo, hi) as Python values."""
-        ids, depth = self.ids[lo:hi] or repeat(""), repeat(b"") if self.depth is None else self.depth[lo:hi]
-        return zip(*[column[lo:hi].tolist() for column in self.columns], ids, depth, strict=False)
+        ids = self.ids[lo:hi] or repeat("")
+        return zip(*[column[lo:hi].tolist() for column in self.columns], ids, strict=False)
 
     def row(self, i: int) -> Row:
         """Return the market event at index `i` as a tuple of Python values; see `Row`."""
         kind, k, number, occurred_at, observed_at, values = self.columns
         numbers = kind.item(i), k.item(i), number.item(i), occurred_at.item(i), observed_at.item(i)
-        return (
-            *numbers,
-            values[i].tolist(),
-            self.ids[i] if self.ids else "",
-            b"" if self.depth is None else self.depth[i],
-        )
+        return *numbers, values[i].tolist(), self.ids[i] if self.ids else ""
 
     def depth_of(self, row: int) -> tuple[float, ...]:
         """Return a quote's order book below the best level, as bid, ask, bid size and ask size per level; or `()`."""
@@ -269,8 +264,7 @@ def row_of(event: Event, instrument: int) -> Row:
     kind, values = _row(event)
     number, is_derived = _number(event, kind, values)
     id = "" if is_derived else event.id
-    depth = np.array(event.depth, np.float64).tobytes() if type(event) is QuoteTicked and event.depth else b""
-    return kind, instrument, number, event.occurred_at, event.observed_at, [*map(float, values)], id, depth
+    return kind, instrument, number, event.occurred_at, event.observed_at, [*map(float, values)], id
 
 
 def _row(event: Event) -> tuple[int, tuple[float, ...]]:

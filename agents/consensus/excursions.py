@@ -14,7 +14,7 @@ from quorum.agents.state.voting import Predictions
 
 def follow_row(predictions: Predictions, row: Row, last: float) -> None:
     """Update the highest and lowest price since each open prediction with a market event whose last price is `last`."""
-    kind, _, _, at, _, values, _, _ = row
+    kind, _, _, at, _, values, _ = row
     began, (first, high, low) = (at - int(values[5]), values[:3]) if kind == BAR else (at, [last] * 3)
     newest = predictions.open[-1]
     if began >= newest.made_at and not newest.awaits:  # it counts in full for all of them

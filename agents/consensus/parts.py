@@ -46,7 +46,7 @@ def _last_event(holding: Holding) -> tuple[str, int]:
     """Return the id of an instrument's last market event, and when it was observed; 0 if it has had none."""
     if holding.market.row is None:
         return "", 0
-    kind, _, number, _, observed_at, values, id, _ = holding.market.row
+    kind, _, number, _, observed_at, values, id = holding.market.row
     return id or row_id(holding.name, kind, int(values[5]), number), observed_at
 
 

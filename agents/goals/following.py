@@ -42,7 +42,7 @@ def note_price(desk: Desk, holding: Holding, trade: Trade) -> None:
     """
     trade.best_price, row = best_price(desk, holding, trade), holding.market.row
     if follows_ticks(desk) and row and row[0] == BAR:
-        _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _, _ = row
+        _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
         held_ns = holding.clock.age(trade.opened_at, ended_at)
         if 10 * held_ns >= 9 * holding.clock.age(ended_at - int(length_ns), ended_at) > 0:  # held from its open
             trade.best_price = _better(trade.side, trade.best_price, high if trade.side > 0 else low)

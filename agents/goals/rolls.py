@@ -38,7 +38,7 @@ def end_if_over(desk: Desk, holding: Holding, trade: Trade) -> None:
         holding.quiet_from = inf
     if not (before and market.row) or holding.reach(side) or market.priced_at <= before.instrument.closes_at:
         return
-    kind, _, _, _, _, values, _, _ = market.row
+    kind, _, _, _, _, values, _ = market.row
     prices = [side * price for price in (values[:4] if kind == BAR else (market.price,))]
     if trade.stop and min(prices) <= side * float(trade.stop):
         give_up(desk, holding, side, "stop")

@@ -19,7 +19,7 @@ def record_row(desk: Desk, holding: Holding, row: Row) -> Sequence[Candle]:
 
     Return the bars of the book's own length that it completes. A bar for a period that has already closed is not used.
     """
-    kind, _, number, occurred_at, observed_at, values, _, _ = row
+    kind, _, number, occurred_at, observed_at, values, _ = row
     market, bar_s = holding.market, desk.bar_s
     closed: Sequence[Candle]
     if kind == BAR:

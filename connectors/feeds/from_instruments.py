@@ -26,7 +26,6 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
-from quorum.schemas.events.market import DEPTH_IMBALANCE
 from quorum.schemas.zones import DAY_S
 
 TEST_VENUE = "testvenue"
@@ -34,8 +33,6 @@ TEST_VENUE = "testvenue"
 QUOTE_EVERY_S = 2.0
 QUOTES_PER_S = 5
 """Maximum number of quotes per second for all instruments together. With more instruments, each gets fewer."""
-LEVELS = 20
-"""Number of order book levels per side in the quotes, for a book that uses depth."""
 BACKFILL_BARS = 100_000
 """Maximum number of missed bars to fetch after downtime, which is 69 days of one-minute bars."""
 MAX_BACKFILL_S = 1e9
@@ -90,18 +87,6 @@ def unfed(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
     return [instrument.id for instrument in book.instruments if instrument.id not in fed]
 
 
-def lacking_depth(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
-    """Return the names of the book's price feeds that publish no order-book depth; none if the book uses no depth."""
-    ids = {each.id for each in book.instruments} if _reads_depth(book) else set()
-    flat = (name for name, feed in feeds.items() if not isinstance(feed, ExchangeFeed) or feed.depth == 1)
-    return [name for name in flat if ids.intersection(_priced_by(feeds[name]))]
-
-
-def _reads_depth(book: Book) -> bool:
-    """Return whether a book's code or prompts name the series of depth. Their text decides: feeds run no user code."""
-    return DEPTH_IMBALANCE in repr(book)
-
-
 def _priced_by(feed: Kind) -> Iterator[str]:
     if isinstance(feed, ExchangeFeed) and set(feed.publish) != {"funding"}:
         yield from feed.key_by_symbol.values()
@@ -146,7 +131,6 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
         transport="websocket" if streams else "rest",
         poll_s=every_s,
         quote_every_s=every_s,
-        depth=LEVELS if _reads_depth(book) else 1,
         stale_s=max(feed.stale_s, 3 * every_s),
         backfill_s=min(BACKFILL_BARS * bar_s, MAX_BACKFILL_S) if part else feed.backfill_s,
         urls=dict.fromkeys(re.findall(r"https?://[^/']+", str(venue.urls["api"])), url.rstrip("/")) if url else {},

@@ -13,7 +13,6 @@ from quorum.schemas.currencies import may_be_negative
 from quorum.schemas.fields import PRICE, Depth, FundingRate, MarketPrice, Name, PositiveInt, Size, SizeOrZero
 
 FUNDING = "funding"
-DEPTH_IMBALANCE = "quote.depth_imbalance"
 BAD_DEPTH = "is not bid, ask, bid size and ask size of each further level, with falling bids and rising asks"
 MAX_OUTSIDE_FACTOR = 2
 """An open or a close above this multiple of its bar's high, or below the low divided by it, is taken for an error."""

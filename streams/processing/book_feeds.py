@@ -12,9 +12,7 @@ from functools import partial
 from logging import INFO, WARNING, getLogger
 from queue import SimpleQueue
 
-from msgspec.structs import replace
-
-from quorum.connectors.feeds.from_instruments import LEVELS, implied_feeds, lacking_depth, unfed
+from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
@@ -53,9 +51,6 @@ class FeedPlan:
         feeds = dict(self._given)
         for book in sorted(books, key=lambda book: book.features.bar_s):
             feeds = implied_feeds(book, feeds, self._url)
-            for name in lacking_depth(book, feeds):
-                if name not in self._given and isinstance(shared := feeds[name], ExchangeFeed):
-                    feeds[name] = replace(shared, depth=LEVELS)
         return feeds
 
     def check(self, books: Sequence[Book], running: Collection[Book]) -> list[str]:

@@ -26,7 +26,7 @@ class Journal:
 
     def __init__(self) -> None:
         self.desk, self.alerts = Desk(daily_book()), list[str]()
-        see(self.desk, (TRADE, 0, 1, at(1), at(1), [100.0, 1.0], "", b""))
+        see(self.desk, (TRADE, 0, 1, at(1), at(1), [100.0, 1.0], ""))
 
     def add(self, kind: type[Event], id: str = "", **fields: Any) -> list[OrderRequested]:
         events = []

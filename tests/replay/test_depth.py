@@ -66,7 +66,7 @@ def test_files_and_events_refuse_the_same_depth(number: float) -> None:
 
 def reasons(rows: list[Row], step: int) -> list[str]:
     """Return what a rule that turns on every bar has read of the quotes."""
-    names = 'a=series("quote.spread_bps"), b=series("quote.imbalance"), c=series("quote.depth_imbalance")'
+    names = 'a=series("quote.spread_bps"), b=series("quote.imbalance")'
     code = rule_file("return 1 - last", names, "from quorum.indicators import series")
     frame, log = frame_of(rows), MemoryLog()
     run = Backtest(
@@ -78,17 +78,15 @@ def reasons(rows: list[Row], step: int) -> list[str]:
 
 
 @pytest.mark.parametrize("step", [1, 2, 9])
-@pytest.mark.parametrize(("at_s", "first"), [(61, "a 400, b 0, c 0"), (62, "a 200, b 0.5, c -0.2")])
+@pytest.mark.parametrize(("at_s", "first"), [(61, "a 400, b 0"), (62, "a 200, b 0.5")])
 def test_a_rule_reads_the_last_quote_of_its_moment_and_no_later_one(step: int, at_s: int, first: str) -> None:
     rows = [depth(1, "99:3 98:1", "101:1 102:5"), sale(61, 100, 1), quote(at_s, 98, 102, 0, 0), sale(121, 100, 1)]
-    assert reasons([sale(-1, 100, 1), *rows], step) == [first, "a 400, b 0, c 0"]
+    assert reasons([sale(-1, 100, 1), *rows], step) == [first, "a 400, b 0"]
 
 
 def test_a_rule_that_reads_quotes_is_refused_without_them() -> None:
     with pytest.raises(ArchiveError, match="no quotes for the series"):
         reasons([sale(1, 100, 1)], 1)
-    with pytest.raises(ArchiveError, match="no depth for the series"):
-        reasons([quote(1, 99, 100, 1, 1)], 1)
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.exchange import Quotes
-from quorum.connectors.feeds.from_instruments import implied_feeds, lacking_depth, unfed
+from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind
 from quorum.connectors.feeds.watchdog import InstrumentWatch
@@ -30,7 +30,6 @@ from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
 from quorum.strategies.runtime import UntrustedError
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
-from quorum.streams.processing.book_feeds import FeedPlan
 from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
@@ -39,7 +38,6 @@ from tests.agents.builders import bar, make_book, minutes_of
 from tests.agents.scene import all_of, only
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
-from tests.strategies.rules import rule_book, rule_file
 from tests.streams.live_book import LiveBook
 from tests.streams.test_live_rules import book_with
 
@@ -113,16 +111,6 @@ def test_instruments_imply_feeds_unless_one_is_given() -> None:
     ]
     with pytest.raises(FeedError, match="did you mean binance"):
         implied_feeds(make_book(["BTC/USDT@binanse"]), {})
-
-
-def test_a_book_that_reads_depth_gets_it_also_from_a_shared_feed() -> None:
-    names = ["BTC/USDT@binance"]
-    code = rule_file("return 0", 'a=series("quote.depth_imbalance")', "from quorum.indicators import series")
-    deep, fast = rule_book(code, names), make_book(names, features={"bar_s": 1})
-    for books, levels in (([fast], 1), ([deep], 20), ([deep, fast], 20)):
-        assert [f.depth for f in FeedPlan({}).feeds(books).values() if isinstance(f, ExchangeFeed)] == [levels]
-    given = FeedPlan({"mine": ExchangeFeed(exchange="binance", symbols=("BTC/USDT",))}).feeds([deep])
-    assert (lacking_depth(deep, given), lacking_depth(fast, given)) == (["mine"], [])
 
 
 def test_accounts_name_the_venue_and_short_bars_come_from_trades() -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def add_feeds(process: Process, books: Sequence[Book], file: Path | None, url: str = "") -> None:
     """Add the feeds of a file and those that the books imply. Raises FeedError if one cannot start."""
-    from quorum.connectors.feeds.from_instruments import TEST_VENUE, lacking_depth, unfed
+    from quorum.connectors.feeds.from_instruments import TEST_VENUE, unfed
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
     from quorum.streams.processing.book_feeds import FeedPlan
 
@@ -33,10 +33,6 @@ def add_feeds(process: Process, books: Sequence[Book], file: Path | None, url: s
     plan = FeedPlan(given, url)
     if lacking := plan.check(books, process.registry.books):
         tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/guides/paper.md)")
-    planned = plan.feeds(books)
-    for book in books:
-        for name in lacking_depth(book, planned):
-            tell(f"{book.name} reads depth, but the feed {name} has none; see docs/guides/feeds.md")
     process.add_feeds(books, plan)
 
 

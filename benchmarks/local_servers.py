@@ -1,19 +1,14 @@
-"""Measures how many answers of a small language model are valid votes, behind llama.cpp's server and behind Ollama.
-
-    make .venv-local/.ready && .venv-local/bin/python -m benchmarks.local_servers
+"""Serves a small language model with llama.cpp's server or with Ollama, and counts its valid votes, for `tests/local`.
 
 `llama-server` and `ollama` must be on the PATH; conda-forge has both. Each runs on one thread.
 """
 
 from __future__ import annotations
 
-import argparse
 import os
 import signal
 import socket
 import subprocess
-import sys
-import tempfile
 import threading
 import time
 from collections import Counter
@@ -45,7 +40,6 @@ class Counts(NamedTuple):
 
     questions: int
     votes: int
-    calls: int
     reply_tokens: int
     failures: dict[str, int]
     """Failed calls by their detail."""
@@ -116,30 +110,6 @@ def ask(endpoint: str, folder: Path, questions: int) -> Counts:
     return Counts(
         questions=len({call.request for call in calls}),
         votes=sum(isinstance(event, VerdictGiven) for event in events),
-        calls=len(calls),
         reply_tokens=sum(call.reply_tokens for call in calls),
         failures=dict(Counter(call.detail for call in calls if call.outcome != "answered")),
     )
-
-
-def main() -> None:
-    """Print one line for each server, and why calls failed."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--questions", type=int, default=4)
-    parser.add_argument("--server", choices=SERVERS, action="append")
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as scratch:
-        write_model(weights := Path(scratch) / "small.gguf")
-        for program in arguments.server or SERVERS:
-            (folder := Path(scratch) / program).mkdir()
-            with serving(program, weights, folder) as endpoint:
-                counts = ask(endpoint, folder, arguments.questions)
-            sys.stdout.write(
-                f"{program}: {counts.votes} of {counts.questions} questions got a vote, from {counts.calls} calls"
-                f" and {counts.reply_tokens:,} reply tokens\n"
-            )
-            sys.stdout.writelines(f"  {count} x {detail}\n" for detail, count in counts.failures.items())
-
-
-if __name__ == "__main__":
-    main()

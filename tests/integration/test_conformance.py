@@ -148,7 +148,7 @@ example.Executor("kit").run()
         force_setattr(settings, "start_s", 8.0)
 
     try:
-        start("examples/execute_orders.py", "kit")  # it waits for the book, which the kit publishes
+        start("examples/execute_orders.py", "kit")
         found = judge(play(KafkaStage(kafka, load_book(book)), settings, restart))
     finally:
         running[-1].kill()

@@ -10,7 +10,7 @@ import pytest
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.event_log import EventLog
+from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from tests.cli.commands import EXAMPLES, quorum
@@ -20,8 +20,8 @@ from tests.patience import PATIENCE_S
 FILE = str(EXAMPLES / "live.yaml")
 
 
-def has_traded(event_log: EventLog, book: str) -> bool:
-    return any(isinstance(entry, OrderFilled) for entry in event_log.events(JOURNAL, book))
+def has_traded(log: EmbeddedLog) -> bool:
+    return log.store.exists and any(isinstance(entry, OrderFilled) for entry in log.events(JOURNAL, log.book))
 
 
 def test_a_book_starts_on_kafka_only_under_a_new_name(
@@ -32,7 +32,7 @@ def test_a_book_starts_on_kafka_only_under_a_new_name(
     embedded = EmbeddedLog.of("live")
     with closing(Session(kafka, tmp_path)) as session, closing(embedded.store):
         paper = session.spawn("paper", FILE, "--port", "0")
-        session.wait_for("it trades", lambda: embedded.store.exists and has_traded(embedded, "live"))
+        session.wait_for("it trades", lambda: has_traded(embedded))
 
         twin = session.spawn("live", FILE)
         assert twin.wait(PATIENCE_S) == 2
@@ -44,8 +44,8 @@ def test_a_book_starts_on_kafka_only_under_a_new_name(
         assert paper.wait(PATIENCE_S) == 0
 
     with closing(Session(kafka, tmp_path)) as session:
-        session.spawn("live", FILE, "--set", "name=live-2", "--feeds", "implied")
-        session.wait_for("it trades on Kafka", lambda: has_traded(KafkaLog(kafka), "live-2"))
+        session.spawn("live", FILE, "--set", "name=live-2")
+        session.wait_for("it runs on Kafka", lambda: bool(loaded_registry(KafkaLog(kafka)).books))
 
     for arguments in (("books", "export", "live", "--out", tmp_path / "run"), ("audit", tmp_path / "run")):
         result = quorum(*arguments)

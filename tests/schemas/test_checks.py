@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.control import Command
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -134,7 +135,8 @@ def test_rejects_a_future_event_if_the_current_time_is_given() -> None:
 @given(events(), st.integers(-3 * NS_PER_S, 3 * NS_PER_S))
 def test_an_otherwise_valid_event_is_rejected_only_for_clock_skew(event: Event, lead_ns: int) -> None:
     moved = msgspec.structs.replace(event, occurred_at=AT + lead_ns, observed_at=AT)
-    if lead_ns > NS_PER_S:
+    keeps_signed_time = isinstance(event, Command) and event.seq > 0  # the journal dates it by the book's time
+    if lead_ns > NS_PER_S and not keeps_signed_time:
         assert refusal_of(moved).field == "observed_at"
     else:
         check(moved)

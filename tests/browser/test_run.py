@@ -246,6 +246,7 @@ def test_the_reference_sends_requests_with_the_browsers_login(tab: Page, server:
     server.log_in(tab)
     page = tab.context.new_page()
     page.goto(f"{server.url}/docs")
+    expect(page.get_by_text("OAS 3.1")).to_be_visible()
     page.locator('[data-path="/api/v1/me"]').click()
     page.get_by_role("button", name="Try it out").click()
     page.get_by_role("button", name="Execute").click()

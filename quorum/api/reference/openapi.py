@@ -20,7 +20,8 @@ Times are integers: nanoseconds since 1970, UTC. Money is a decimal string. `seq
 Programs send a bearer token from `quorum ops token NAME`. This page uses your login, and its commands are real.
 """
 router = APIRouter(include_in_schema=False)
-_files = StaticFiles(directory=Path(__file__).with_name("static"))
+_files = StaticFiles(directory=Path(__file__).with_name("static"), packages=[("fastapi_swagger", "resources")])
+"""The page is ours, because the package's own has an inline script, which the content security policy forbids."""
 
 
 def document(app: FastAPI) -> dict[str, Any]:

@@ -28,6 +28,8 @@ MARKERS = {
     "loss": ("Exit with loss", "x-thin-open"),
 }
 BREAKER_SYMBOLS = {"alert": "diamond-open", "ask": "diamond", "stop": "square-open", "close": "square"}
+DASHES = {"line": "solid", "dashed": "dash", "dotted": "dot"}
+PANEL_PX = 320
 Point = tuple[int, float, str]
 """Time in ns, value, and the text under the pointer."""
 Figure = Any
@@ -94,10 +96,62 @@ def _trace(points: list[Point], axis: str, **style: object) -> dict[str, Any]:
 
 
 def sweep_chart(outcomes: Sequence[Outcome]) -> Figure:
-    """Draw the return of each combination of settings that a sweep has tried."""
-    chart, colors = sweep.figure(outcomes), palette()
-    scale = [colors[name] for name in ("loss", "card", "profit")]
-    return _figure(chart["traces"], chart["layout"]).update_layout(coloraxis_colorscale=scale)
+    """Draw the return of each combination of settings that a sweep has tried, in the panels of its page."""
+    charts = sweep.sweep_charts(outcomes)
+    columns = min(len(charts), sweep.PANELS_ACROSS)
+    rows = -(-len(charts) // columns)
+    grid = {"rows": rows, "columns": columns, "pattern": "independent", "xgap": 0.18, "ygap": 0.35}
+    layout: dict[str, Any] = {"grid": grid, "height": max(PANEL_PX * rows, 460), "annotations": []}
+    traces = []
+
+    # Each panel has axes of its own.
+    for n, chart in enumerate(charts):
+        axis = str(n + 1) if n else ""  # plotly refuses "x1 domain"
+        x_axis = {"title": {"text": chart.x_label}, "automargin": True}
+        y_axis = {"title": {"text": chart.y_label}, "automargin": True}
+        if isinstance(chart, figures.HeatMap):
+            own = [_heat_map(chart)]
+            y_axis["type"] = "category"
+            place = {"x": 0.5, "y": 1, "xref": f"x{axis} domain", "yref": f"y{axis} domain", "yanchor": "bottom"}
+            layout["annotations"].append({"text": chart.title, "showarrow": False, **place})
+        else:
+            own = [_line(line, chart.crossed) | {"showlegend": n == 0} for line in chart.lines]
+        if any(isinstance(value, str) for value in own[0]["x"]):
+            x_axis["type"] = "category"
+        layout |= {f"xaxis{axis}": x_axis, f"yaxis{axis}": y_axis}
+        traces += [trace | {"xaxis": f"x{axis}", "yaxis": f"y{axis}"} for trace in own]
+
+    # All heat maps share one scale, which is white at zero.
+    layout["coloraxis"] = {"cmid": 0, "colorbar": {"title": {"text": "return %"}, "thickness": 12}}
+    scale = [palette()[name] for name in ("loss", "card", "profit")]
+    return _figure(traces, layout).update_layout(coloraxis_colorscale=scale)
+
+
+def _heat_map(chart: figures.HeatMap) -> dict[str, Any]:
+    return {
+        "type": "heatmap",
+        "x": chart.x,
+        "y": chart.y,
+        "z": chart.returns_pct,
+        "text": chart.texts,
+        "texttemplate": "%{text}",
+        "hovertemplate": "%{x}, %{y}: %{z:.2f} %<extra></extra>",
+        "coloraxis": "coloraxis",
+        "xgap": 1,
+        "ygap": 1,
+    }
+
+
+def _line(line: figures.Line, crossed: list[int]) -> dict[str, Any]:
+    symbols = ["x" if n in crossed else "circle" for n in range(len(line.x))]
+    return {
+        "mode": "lines+markers",
+        "name": line.name,
+        "x": line.x,
+        "y": line.y,
+        "line": {"color": line.colour, "dash": DASHES[line.kind]},
+        "marker": {"symbol": symbols, "size": 9},
+    }
 
 
 def returns_chart(equities: Mapping[str, Table]) -> Figure:

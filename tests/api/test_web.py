@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from hashlib import sha256
-from pathlib import Path
 
 import httpx2
 import pytest
 
 from quorum.api.web import FOLDER, PREFIX
-from quorum.reports.pages.run_report import PLOTLY
 
 
-@pytest.mark.parametrize("script", [FOLDER / "vendor/lightweight-charts/charts.js", PLOTLY], ids=lambda path: path.name)
-def test_the_chart_libraries_are_as_published(script: Path) -> None:
-    folder = script.parent
-    lines = [f"{sha256((folder / name).read_bytes()).hexdigest()}  {name}" for name in (script.name, "LICENSE")]
+def test_the_chart_library_is_as_published() -> None:
+    folder = FOLDER / "vendor/lightweight-charts"
+    lines = [f"{sha256((folder / name).read_bytes()).hexdigest()}  {name}" for name in ("charts.js", "LICENSE")]
     assert (folder / "SHA256SUMS.txt").read_text("utf-8").splitlines() == lines
 
 

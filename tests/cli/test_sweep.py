@@ -30,7 +30,7 @@ def test_a_sweep_writes_a_table_and_a_page_with_every_setting(tmp_path: Path) ->
     ]
     assert all(float(row["end_equity"]) > 0 and not row["failure"] for row in rows)
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
-    assert '"type":"heatmap"' in page
+    assert '"type":"HeatMap"' in page
     assert "6 settings" in page
 
 

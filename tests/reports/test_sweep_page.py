@@ -1,4 +1,4 @@
-"""A sweep's page has a table and a chart that works in every browser, and marks runs that stopped early."""
+"""A sweep's page has a table and a chart, and marks runs that stopped early."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ import pytest
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.choice import NO_RESULT
-from quorum.reports.pages.sweep import MAX_ROWS, figure
+from quorum.reports.pages.figures import HeatMap, LineChart
+from quorum.reports.pages.sweep import MAX_ROWS, sweep_charts
+from quorum.research.charts import sweep_chart
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import write_sweep_page
 from quorum.schemas.book.parse import Scalar
@@ -36,17 +38,15 @@ def outcomes(varied: Mapping[str, Sequence[Scalar]]) -> list[Outcome]:
 @pytest.mark.parametrize(
     ("varied", "kinds"),
     [
-        ({"a.b": [1, 2]}, {"scatter"}),
-        ({"a.b": [1, 2], "c": ["x", "y"]}, {"heatmap"}),
-        ({"a.b": [1, 2, 3], "c": ["x", "y"], "d": [True, False]}, {"heatmap"}),
-        ({name: [1, 2, 3] for name in "abcde"}, {"scatter"}),
+        ({"a.b": [1, 2]}, [LineChart]),
+        ({"a.b": [1, 2], "c": ["x", "y"]}, [HeatMap]),
+        ({"a.b": [1, 2, 3], "c": ["x", "y"], "d": [True, False]}, [HeatMap] * 2),
+        ({name: [1, 2, 3] for name in "abcde"}, [LineChart] * 5),
     ],
 )
-def test_the_page_has_a_table_and_a_chart_without_webgl(
-    varied: dict[str, list[Scalar]], kinds: set[str], tmp_path: Path
-) -> None:
+def test_the_page_has_a_table_and_a_chart(varied: dict[str, list[Scalar]], kinds: list[type], tmp_path: Path) -> None:
     found = outcomes(varied)
-    assert {trace["type"] for trace in figure(found)["traces"]} == kinds
+    assert list(map(type, sweep_charts(found))) == kinds
     write_sweep_page(book_of("A"), found, NO_RESULT, tmp_path / "sweep.html")
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert page.count('<td data-v="to the end">') == len(found) - 1
@@ -55,11 +55,11 @@ def test_the_page_has_a_table_and_a_chart_without_webgl(
     assert "1 of which did not trade to the end" in page
 
 
-def test_the_heatmap_has_a_panel_per_other_setting_centered_on_zero() -> None:
-    drawn = figure(outcomes({"a": [1, 2, 3], "b": [1, 2], "c": ["x", "y"]}))
-    assert [trace["z"] for trace in drawn["traces"]] == [[[-2, 2, 6], [-1, 3, 7]], [[0, 4, 8], [1, 5, 9]]]
+def test_a_notebooks_heatmap_has_a_panel_per_other_setting_centered_on_zero() -> None:
+    drawn = sweep_chart(outcomes({"a": [1, 2, 3], "b": [1, 2], "c": ["x", "y"]})).to_dict()
+    assert [trace["z"] for trace in drawn["data"]] == [[[-2, 2, 6], [-1, 3, 7]], [[0, 4, 8], [1, 5, 9]]]
     assert [title["text"] for title in drawn["layout"]["annotations"]] == ["b 1", "b 2"]
-    assert drawn["traces"][0]["text"][0] == ["-2.00\N{MULTIPLICATION SIGN}", "+2.00", "+6.00"]
+    assert drawn["data"][0]["text"][0] == ["-2.00\N{MULTIPLICATION SIGN}", "+2.00", "+6.00"]
     assert drawn["layout"]["coloraxis"]["cmid"] == 0
 
 

@@ -13,6 +13,7 @@ import msgspec
 
 from quorum.display.formats import NOTHING, number
 from quorum.display.output import json_text
+from quorum.reports.pages.figures import Line, ReturnsChart
 from quorum.reports.pages.run_report import write_page
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.study import STUDY_FILES, Ending, Study, StudyRow, publish_study
@@ -138,9 +139,8 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     likeness: list[Likeness]
     second_round: SecondRound | None
 
-    def write(self, folder: Path, curves: list[dict[str, Any]], ending: Ending) -> None:
-        """Write the leaderboard into a folder, as an HTML page and as JSON. `curves` are plotly traces of returns."""
-        layout = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "hovermode": "x"}
+    def write(self, folder: Path, curves: list[Line], ending: Ending) -> None:
+        """Write the leaderboard into a folder, as an HTML page and as JSON. `curves` are the entrants' returns."""
         context = {
             "board": self,
             "headings": HEADINGS,
@@ -150,7 +150,7 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
         }
         rows = [each.row() for each in self.standings]
         with NewFolder(folder, STUDY_FILES["arena"]) as new:
-            write_page("arena", new.path / PAGE, {"traces": curves, "layout": layout}, context, script_of="sweep")
+            write_page("arena", new.path / PAGE, [ReturnsChart(curves)], context)
             Study("arena", self.conclusion, [*self.caveats, LEGEND], rows, ending=ending).write(new.path)
             (new.path / RESULT).write_text(json_text(self), "utf-8")
             publish_study(new)

@@ -1,20 +1,80 @@
-"""Helpers for the pages and sketches that draw curves."""
+"""Describes the charts of the offline pages, which quorum/api/web/figures.js draws, and thins out long curves."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Literal
 
+import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import Floats, Ints
+from quorum.schemas.book.parse import Scalar
 
-Trace = dict[str, Any]
+LineKind = Literal["line", "dashed", "dotted"]
 
 
-def scatter(mode: str, name: str, x: Sequence[object], y: Sequence[object], **options: object) -> Trace:
-    """Return a trace of lines or markers. `options` are plotly's."""
-    return {"type": "scatter", "mode": mode, "name": name, "x": x, "y": y, **options}
+class Line(msgspec.Struct, frozen=True):
+    """A line of a chart. Its `colour` is the name of a color in the web UI's style sheet."""
+
+    name: str
+    colour: str
+    kind: LineKind
+    x: Sequence[Scalar]
+    y: Sequence[float | None]
+
+
+class ReturnsChart(msgspec.Struct, frozen=True, tag=True):
+    """Returns in percent, over ascending times in seconds. Lines with the same name share an entry of the legend."""
+
+    lines: list[Line]
+
+
+class LineChart(msgspec.Struct, frozen=True, tag=True):
+    """Lines that all have the same `x`. Numbers are drawn to scale, and other values are evenly spaced."""
+
+    x_label: str
+    y_label: str
+    lines: list[Line]
+    crossed: list[int] = []
+    """Indexes of the points that are drawn as crosses."""
+    marked: float | None = None
+    """Where a vertical line is drawn."""
+
+
+class HeatMap(msgspec.Struct, frozen=True, tag=True, kw_only=True):
+    """Returns over two settings, with a row for each value of `y`."""
+
+    title: str
+    x_label: str
+    y_label: str
+    x: list[str]
+    y: list[str]
+    returns_pct: list[list[float | None]]
+    texts: list[list[str]]
+    largest_pct: float
+    """The gain or loss that gets the deepest color."""
+    is_labelled: bool
+    """Whether the cells have room for their figures."""
+
+
+class WaterfallRow(msgspec.Struct, frozen=True):
+    """A bar that leads from `level - change` to `level`, with the texts beside it."""
+
+    cells: list[str]
+    change: float
+    level: float
+
+
+class Waterfall(msgspec.Struct, frozen=True, tag=True):
+    """The changes that lead from one total, in the first row, to another in the last."""
+
+    title: str
+    headings: list[str]
+    rows: list[WaterfallRow]
+
+
+Chart = ReturnsChart | LineChart | HeatMap | Waterfall
 
 
 def downsample(times: Ints, values: Floats, limit: int) -> tuple[Ints, Floats]:

@@ -10,7 +10,7 @@ import re
 import sys
 from base64 import b64encode
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -35,6 +35,7 @@ from quorum.reports.measures.scorecard import CAUTION, HEADINGS
 from quorum.reports.measures.trades import Change
 from quorum.reports.pages.attribution import TITLES, Attribution, informative
 from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
+from quorum.reports.pages.figures import Chart
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
@@ -51,10 +52,8 @@ from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import TRIPS
 
 TEMPLATES = Path(__file__).parent / "templates"
-PLOTLY = Path(__file__).parent / "vendor" / "plotly" / "plotly-cartesian.min.js"
-"""The part of plotly.js that draws lines, bars and heat maps."""
 SCRIPTS_PLACE = Markup("<scripts>")
-"""Placeholder for megabytes of script until the page is bytes. Outside text is escaped, so it cannot contain this."""
+"""Placeholder for megabytes of data until the page is bytes. Outside text is escaped, so it cannot contain this."""
 ORDERS_EXPLAINED = 4
 """Maximum number of entries, and of exits, that a report explains of one round trip."""
 MAX_POINTS = 10_000
@@ -92,24 +91,20 @@ def write_report(
     _write("report", path, data, context, bundle("report.js").encode())
 
 
-def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
-    """Write an offline HTML page from the template `name`.html, filled with `context`.
-
-    Its script, `name`.js or else `script_of`.js, draws `chart` with plotly.
-    """
-    script = (TEMPLATES / f"{script_of or name}.js").read_text("utf-8").encode()
-    _write(name, path, chart, context, PLOTLY.read_bytes(), script)
+def write_page(name: str, path: Path, charts: Sequence[Chart], context: dict[str, Any]) -> None:
+    """Write an offline HTML page from the template `name`.html, filled with `context`, and with these charts."""
+    _write(name, path, {"charts": charts}, context, bundle("figures.js").encode())
 
 
-def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], *scripts: bytes) -> None:
+def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], script: bytes) -> None:
     files = WEB / "theme.js", WEB / "css/base.css", WEB / "css/parts.css", TEMPLATES / "report.css"
     theme, *css = (Markup(each.read_text("utf-8")) for each in files)  # noqa: S704 - ours
-    template, policy = templates().get_template(f"{name}.html"), _policy(theme.encode(), *scripts)
+    template, policy = templates().get_template(f"{name}.html"), _policy(theme.encode(), script)
     page = template.render(**context, policy=policy, theme=theme, css=css, scripts=SCRIPTS_PLACE)
     before, after = page.encode().split(SCRIPTS_PLACE.encode())
     with path.open("wb") as file:
         file.writelines(chain((before, b'<script type="application/json" id="data">'), _json(data), [b"</script>"]))
-        file.writelines((*(b"\n<script>%b</script>" % each for each in scripts), after))
+        file.writelines((b"\n<script>", script, b"</script>", after))
 
 
 def _json(data: dict[str, Any]) -> Iterator[bytes]:

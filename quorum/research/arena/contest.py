@@ -18,6 +18,7 @@ from quorum.replay.cassette.gateway import load_asked
 from quorum.replay.process_pool import Pool
 from quorum.reports.measures.sweep_outcomes import sweep_caveats
 from quorum.reports.pages.arena import Leaderboard
+from quorum.reports.pages.figures import LineKind
 from quorum.research.arena.entrants import COIN, HOLD, PANELS, SECOND, Field
 from quorum.research.arena.panel import likenesses, second_round_of
 from quorum.research.arena.standings import MEMORY, PREDICTS, SKILL, Results, conclusions, median_sample, standings_of
@@ -40,7 +41,8 @@ from quorum.storage.trial_log import count_trials, record_trials
 
 DAYS_PER_QUESTION = 0.3
 """Number of closed-book days in a memory test, for each of its questions."""
-LINES = list(product(("solid", "dash", "dashdot"), (f"c{n}" for n in range(8))))
+LINE_KINDS: tuple[LineKind, ...] = ("line", "dashed", "dotted")
+LINES = list(product(LINE_KINDS, (f"c{n}" for n in range(8))))
 
 
 class Contest:
@@ -175,8 +177,10 @@ class Contest:
             likeness=list(likenesses(results, book.asked)),
             second_round=second_round_of(book, results[VOTE_NAME], results[SECOND]) if has_both else None,
         )
-        styles = dict(zip(results, cycle(LINES), strict=False)) | {COIN: ("dot", "hold"), HOLD: ("solid", "hold")}
-        curves = [line_of(name, hue, dash, [median_sample(results[name])]) for name, (dash, hue) in styles.items()]
+        styles = dict(zip(results, cycle(LINES), strict=False))
+        styles[COIN] = ("dotted", "hold")
+        styles[HOLD] = ("line", "hold")
+        curves = [line_of(name, hue, kind, [median_sample(results[name])]) for name, (kind, hue) in styles.items()]
         failed = self.missing.keys() | excluded.keys()
         entrants = (self._rows.keys() | failed) - {COIN}
         board.write(folder, curves, ending_of([name in failed for name in entrants]))

@@ -13,12 +13,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from quorum.display.formats import day
 from quorum.replay.process_pool import Pool
 from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.choice import write_choice
-from quorum.reports.pages.figures import Trace, scatter
+from quorum.reports.pages.figures import Line, LineKind, ReturnsChart
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns
 from quorum.reports.pages.tables import COUNT, TIME, arrow_table
@@ -30,7 +29,7 @@ from quorum.research.experiments.result_store import Store
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import DRAWDOWN, winner
 from quorum.research.experiments.summary import HOW_RANKED, Summary, choice_of, summarize
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
@@ -45,9 +44,9 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
     pq.write_table(_results(runner, folds, found, rows), folder / RESULTS, compression="zstd")
     pq.write_table(_returns([runner.outcomes[row] for row in rows]), folder / RETURNS, compression="zstd")
     write_choice(choice_of(runner, found.ranking), folder)
-    chart = {"traces": _traces(runner, folds, found), "layout": _LAYOUT}
+    lines = _lines(runner, folds, found)
     context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
-    write_page("experiment", folder / PAGE, chart, context | {"has_chart": bool(chart["traces"])}, script_of="sweep")
+    write_page("experiment", folder / PAGE, [ReturnsChart(lines)], context | {"has_chart": bool(lines)})
     ranking = [StudyRow(dict(each.setting), dict(each.metrics), each.excluded) for each in summary.ranking]
     verdict = f"{summary.conclusion} {summary.out_of_sample}".strip()
     ending = ending_of([bool(each.failure) for each in runner.outcomes.values()])
@@ -99,27 +98,27 @@ def _returns(outcomes: Sequence[Outcome]) -> pa.Table:
     )
 
 
-_LAYOUT = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "legend": {"orientation": "h"}}
-
-
-def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
+def _lines(runner: Runner, folds: Folds, found: Findings) -> list[Line]:
     paths = [[found.tested[each][0] for each in path] for path in folds.paths[:MAX_PATHS_DRAWN]]
     whole = [path for path in paths if not any(outcome.failure for outcome in path)]
-    traces = [line_of("out of sample", "book", "solid", path) | {"showlegend": not n} for n, path in enumerate(whole)]
+    lines = [line_of("out of sample", "book", "line", path) for path in whole]
     if best := winner(found.ranking):
         run = runner.as_written(best.candidate)
-        traces.append(line_of("winner, in hindsight", "short", "dash", run))
-        traces.append(line_of("buy and hold", "hold", "dot", [replace(each, returns=each.market) for each in run]))
-    return traces
+        lines.append(line_of("winner, in hindsight", "short", "dashed", run))
+        lines.append(line_of("buy and hold", "hold", "dotted", [replace(each, returns=each.market) for each in run]))
+    return lines
 
 
-def line_of(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
+def line_of(name: str, colour: str, kind: LineKind, outcomes: Sequence[Outcome]) -> Line:
     """Return a chart line of the cumulative return of consecutive backtests, in percent."""
     days = [at for outcome in outcomes for at in outcome.days]
     growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
-    x = [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))]
-    y = np.round(100 * (growth - 1), 3).tolist()
-    return scatter("lines", name, x, y, legendgroup=name, line={"color": colour, "dash": dash})
+    returns_pct = np.round(100 * (growth - 1), 3).tolist()
+
+    # A day's return is drawn at its end. The chart needs ascending times, with one value for each.
+    by_day = dict(zip((*days[:1], *(at + 1 for at in days)), returns_pct, strict=False))
+    drawn = sorted(by_day)
+    return Line(name, colour, kind, [at * NS_PER_DAY // NS_PER_S for at in drawn], [by_day[at] for at in drawn])
 
 
 def run_into(folder: Path, plan: Plan, folds: Folds, pool: Pool, cassette: Path) -> tuple[Summary, int]:

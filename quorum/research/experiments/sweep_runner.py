@@ -19,7 +19,7 @@ from quorum.reports.luck.verdict import LIMITS, Verdict, explained
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.pages.run_report import write_page
-from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, figure, outcome_columns
+from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, outcome_columns, sweep_charts
 from quorum.reports.pages.tables import write_csv
 from quorum.research.experiments.sweep import ask_models, book_with, sweep_books
 from quorum.schemas.book.book import Book
@@ -109,4 +109,4 @@ def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, 
         "how_ranked": HOW_RANKED,
         "mark": STOPPED,
     }
-    write_page("sweep", path, figure([outcome for outcome in outcomes if not outcome.failure]), context)
+    write_page("sweep", path, sweep_charts([outcome for outcome in outcomes if not outcome.failure]), context)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
+from itertools import accumulate
 from pathlib import Path
 from typing import NamedTuple
 
 from quorum.display.formats import moment, number, price, signed
+from quorum.reports.pages.figures import Waterfall, WaterfallRow
 from quorum.reports.pages.run_report import write_page
 from quorum.research.gap.account import Changed, Traded
 from quorum.research.gap.chain import Gap
@@ -102,16 +104,20 @@ def traded(side: Traded | None) -> str:
 
 def write_gap(gap: Gap, path: Path) -> None:
     """Write the HTML page that compares a live session with its backtest. It works offline."""
-    table = list(rows(gap))
-    bars = [row for row in table if row.orders is None]
-    chart = {
-        "labels": [bar.label for bar in bars],
-        "amounts": [float(bar.amount) for bar in bars],
-        "texts": [bar.text for bar in bars],
-    }
     texts = {"headline": headline(gap), "remarks": list(remarks(gap)), "traded": traded, "decimals": _decimals(gap)}
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_page("gap", path, chart, {"gap": gap, "rows": table, "max_orders": MAX_ORDERS, **texts})
+    write_page("gap", path, [_waterfall(gap)], {"gap": gap, "rows": list(rows(gap)), "max_orders": MAX_ORDERS, **texts})
+
+
+def _waterfall(gap: Gap) -> Waterfall:
+    """Return a chart that leads from the backtest's profit, cause by cause, to the live profit."""
+    *causes, live = (row for row in rows(gap) if row.orders is None)
+    levels = [*accumulate(row.amount for row in causes), live.amount]
+    bars = [
+        WaterfallRow([row.label, row.text], float(row.amount), float(level))
+        for row, level in zip([*causes, live], levels, strict=True)
+    ]
+    return Waterfall("Profit by cause", ["Part", gap.currency], bars)
 
 
 def _decimals(gap: Gap) -> int:

@@ -2,7 +2,7 @@
 
 // Controls, bidi overrides, zero-width and tag characters can hide or reorder text. Joiners stay: emoji need them.
 const INVISIBLE = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
-const SVG_TAGS = new Set(["svg", "line", "circle", "text"]);
+const SVG_TAGS = new Set(["svg", "line", "polyline", "circle", "text"]);
 const propertiesOf = new WeakMap();
 const recipeOf = new WeakMap();
 

@@ -1,10 +1,11 @@
 // From the idea to reality: what each friction took from a run's return. It takes replays, so it waits to be asked.
 
 import { apiUrl, bookPath, post } from "../lib/api.js";
-import { announce, h } from "../lib/dom.js";
+import { announce } from "../lib/dom.js";
 import { refresh } from "../lib/route.js";
-import { alarm, button, caption, card, prose, table } from "../parts/basics.js";
+import { alarm, button, caption, card, prose } from "../parts/basics.js";
 import { may } from "../parts/frame.js";
+import { waterfall } from "../parts/waterfall.js";
 
 const TITLE = "From the idea to reality";
 const asked = new Map();
@@ -20,7 +21,7 @@ export function frictionsCard(book, { result }) {
     if (answer.found) announce(`${TITLE}: done`);
     refresh();
   };
-  if (found) return card(TITLE, waterfall(found), caption(prose(found.notes.join(" "))));
+  if (found) return card(TITLE, frictionsTable(found), caption(prose(found.notes.join(" "))));
   return card([TITLE, button(isRunning ? "Replaying…" : "Work it out", ask, { disabled: isRunning || !may("replay") })],
     caption("The return without frictions, and what fees, slippage, delay, limits, breakers and votes each took or added. ",
       may("replay") ? "It takes up to eight replays, and calls no model." : "This login may not replay."),
@@ -28,17 +29,7 @@ export function frictionsCard(book, { result }) {
   );
 }
 
-/** Build the table, with a bar in each row from the return before it to the return after it. */
-function waterfall({ headings, rows, total }) {
-  const levels = [0, ...rows.map((row) => Number(row.return_pct))];
-  const [low, high] = [Math.min(...levels), Math.max(...levels)];
-  const place = (pct) => `${(100 * (pct - low)) / (high - low || 1)}%`;
-  const isWhole = (row) => row === rows[0] || row === total;
-  const bar = (row) => {
-    const tone = isWhole(row) ? "book" : ["loss", "hold", "profit"][Math.sign(row.change_pct) + 1];
-    const ends = `--from: ${place(row.return_pct - row.change_pct)}; --to: ${place(row.return_pct)}`;
-    return h("div.fall", { ".style": `${ends}; --zero: ${place(0)}; --tone: var(--${tone})` }, h("i"));
-  };
-  const [label, ...figures] = headings.map((title, n) => [title, (row) => h(isWhole(row) ? "b" : "span", row.cells[n])]);
-  return table("Return after each friction", [...rows, total], Object.fromEntries([label, ["Waterfall", bar], ...figures]));
+function frictionsTable({ headings, rows, total }) {
+  const bars = [...rows, total].map((row) => ({ cells: row.cells, change: Number(row.change_pct), level: Number(row.return_pct) }));
+  return waterfall({ title: "Return after each friction", headings, rows: bars });
 }

@@ -8,6 +8,7 @@ import { labelsOf, valueLabel } from "../lib/labels.js";
 import { adjust, current, refresh, url } from "../lib/route.js";
 import { button, caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
 import { canKeep, checkServer, server } from "../parts/frame.js";
+import { tint } from "../parts/heat-map.js";
 import { failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { editButton, noteOf } from "../parts/result-label.js";
 import { dataTable } from "../parts/table.js";
@@ -101,9 +102,9 @@ function heatMap(rows, labels, metrics, route, open) {
     if (!found) return "–";
     const median = (valueOf(found[found.length >> 1]) + valueOf(found[(found.length - 1) >> 1])) / 2;
     const tone = median < 0 || metric === "max_drawdown_pct" ? "loss" : "profit";
-    const tint = `background: color-mix(in srgb, var(--${tone}) ${(42 * Math.abs(median)) / largest}%, var(--card))`;
+    const style = `background: ${tint(tone, median / largest)}`;
     const onclick = open && found.length === 1 && (() => open(found[0]));
-    return h(onclick ? "button.heat" : "span.heat", { key: tint, ".style": tint, class: found.includes(rows[0]) && !rows[0].note && "best", onclick },
+    return h(onclick ? "button.heat" : "span.heat", { key: style, ".style": style, class: found.includes(rows[0]) && !rows[0].note && "best", onclick },
       show(median), found.some((row) => row.note) && " ×");
   };
   const controls = [

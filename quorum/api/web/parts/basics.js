@@ -95,8 +95,10 @@ export function select(label, choices, chosen, onchoose) {
   return field(label, memo(list, [JSON.stringify(pairs)], options));
 }
 
+export const swatch = (symbol, colour) =>
+  h("i", { "data-symbol": symbol, ".style": `color: var(--${colour})`, "aria-hidden": "true" });
+
 /** Build a chart's legend from triples of a symbol, a colour of the theme and a text. */
 export function legend(...entries) {
-  return h("ul.legend", entries.map(([symbol, colour, text]) =>
-    h("li", h("i", { "data-symbol": symbol, ".style": `color: var(--${colour})`, "aria-hidden": "true" }), text)));
+  return h("ul.legend", entries.map(([symbol, colour, text]) => h("li", swatch(symbol, colour), text)));
 }

@@ -16,6 +16,8 @@ const KINDS = {
   }],
   line: (color) => [charts.LineSeries, { color, lineWidth: 2 }],
   thin: (color) => [charts.LineSeries, { color, lineWidth: 1 }],
+  dashed: (color) => [charts.LineSeries, { color, lineWidth: 2, lineStyle: charts.LineStyle.Dashed }],
+  dotted: (color) => [charts.LineSeries, { color, lineWidth: 2, lineStyle: charts.LineStyle.Dotted }],
   unseen: () => [charts.LineSeries, { lineVisible: false }],
   dots: (color) => [charts.LineSeries, { color, lineWidth: 2, pointMarkersVisible: true, pointMarkersRadius: 3 }],
   ranges: (colour) => [charts.CandlestickSeries, { upColor: `${colour}28`, borderVisible: false, wickVisible: false }],

@@ -5,7 +5,7 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, current, go } from "../lib/route.js";
-import { button, caption, card, empty, prose, select } from "./basics.js";
+import { button, caption, card, empty, prose, select, swatch } from "./basics.js";
 import { chart, indexAt, points } from "./chart.js";
 
 export const SPANS_S = new Map(Object.entries({ hour: 3600, day: 86400, week: 604800, month: 2592000, year: 31536000 }));
@@ -98,7 +98,7 @@ export function tradingChart({ data, period, instruments, trades, cursor, onpick
     lines.length && "indicators", "equity", equity.buy_and_hold.length && "hold",
   ]);
   const layer = ([id, [symbol, colour, text]]) => present.has(id) && toggle(
-    [h("i", { "data-symbol": symbol, ".style": `color: var(--${colour})`, "aria-hidden": "true" }), text],
+    [swatch(symbol, colour), text],
     !hidden.includes(id), { hide: (hidden.includes(id) ? hidden.filter((x) => x !== id) : [...hidden, id]).join(".") },
   );
   const pick = (time, item) => {

@@ -15,6 +15,7 @@ import torch
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.models.own.short_prompt import FORM
+from quorum.reports.pages.figures import Line, LineChart
 from quorum.reports.pages.run_report import write_page
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
 from quorum.research.learning.data.examples import KINDS, VOTING, Example, read_manifest, read_split, sample
@@ -131,11 +132,14 @@ def _perplexities(network: Network, test: Sequence[Example], batch: int) -> dict
 
 def write_curves(folder: Path, checks: Sequence[Check]) -> None:
     """Write `curves.html` and `curves.json`."""
-    lines = {
-        "training": [check.train_loss for check in checks],
-        "validation": [check.validation_loss for check in checks],
-    }
-    kinds = {kind: [check.by_kind[kind] for check in checks] for kind in checks[0].by_kind}
-    chart = {"steps": [check.step for check in checks], "lines": lines, "kinds": kinds, "best": best_of(checks).step}
-    write_page("curves", folder / CURVES, chart, {"name": folder.resolve().name, "best": best_of(checks)})
+    best = best_of(checks)
+    steps = [check.step for check in checks]
+    lines = [
+        Line("training", "c0", "line", steps, [check.train_loss for check in checks]),
+        Line("validation", "c1", "line", steps, [check.validation_loss for check in checks]),
+    ]
+    for n, kind in enumerate(checks[0].by_kind, start=len(lines)):
+        lines.append(Line(kind, f"c{n}", "dotted", steps, [check.by_kind[kind] for check in checks]))
+    chart = LineChart("Step", "Loss", lines, marked=best.step)
+    write_page("curves", folder / CURVES, [chart], {"name": folder.resolve().name, "best": best})
     (folder / CURVES).with_suffix(".json").write_bytes(msgspec.json.format(msgspec.json.encode(checks)) + b"\n")

@@ -1,13 +1,12 @@
 """Rewrites the generated part of the docs: the reference pages and the JSON Schemas.
 
-Run `python deploy/reference.py` after changing a command, an event, a setting or the public Python API.
+Run `python deploy/reference.py` after changing a command, an event or a setting.
 A test fails while a file is stale.
 """
 
 from __future__ import annotations
 
 import re
-import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import groupby
@@ -19,9 +18,6 @@ import orjson
 from typer._click import Command, Parameter
 from typer.core import TyperOption
 
-sys.path.append(str(Path(__file__).parents[1]))  # so that `deploy` is found when this runs as a script
-
-from deploy.python_reference import python_pages
 from quorum.cli.commands import PANELS, all_commands
 from quorum.connectors.files.docstrings import event_docs, setting_docs
 from quorum.display.output import json_text
@@ -48,14 +44,13 @@ def documents() -> dict[str, str]:
         "reference/commands.md": _text(_commands_page()),
         "reference/events.md": _text(_events_page(events)),
         "reference/settings.md": _text(_settings_page(book)),
-        **python_pages(),
         **{f"schemas/{name}.json": json_text(schema) for name, schema in events.items()},
     }
 
 
 def stale(docs: Path) -> dict[Path, str | None]:
     """Return the right text of each file that is out of date; None if the file should not exist."""
-    wanted: dict[Path, str | None] = dict.fromkeys([*docs.glob("schemas/*.json"), *docs.glob("reference/python/*.md")])
+    wanted: dict[Path, str | None] = dict.fromkeys(docs.glob("schemas/*.json"))
     wanted |= {docs / name: text for name, text in documents().items()}
     return {path: text for path, text in wanted.items() if not path.exists() or path.read_text("utf-8") != text}
 

@@ -3,16 +3,28 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import griffe
+import pytest
+import yaml
 
 import quorum
-from deploy.python_reference import PAGES, described, find, members, parameters, python_pages, sections
-from quorum.research.backtest import sweep
+from deploy.public_api import PublicApi
+from quorum import indicators, portfolios
+from quorum.agents.series.define import Definition
 
-PATHS = [path for page in PAGES.values() for paths in page.sections.values() for path in paths]
+ROOT = Path(__file__).parents[2]
+DIRECTIVE = re.compile(r"^::: (\S+)\n(?: +options: (.*))?", re.MULTILINE)
+LISTED: dict[str, dict[str, Any]] = {
+    path: yaml.safe_load(options) or {}
+    for page in sorted(ROOT.glob("docs/reference/python/*.md"))
+    for path, options in DIRECTIVE.findall(page.read_text("utf-8"))
+}
+"""What the pages ask mkdocstrings to show, with the options of each."""
 CARELESS = '''
 class Order:
     """An order."""
@@ -28,38 +40,70 @@ class Order:
 '''
 
 
-def omissions(item: griffe.Object) -> Iterator[str]:
+@pytest.fixture(scope="module")
+def package() -> griffe.Object | griffe.Alias:
+    """Quorum's source, read as `make docs` reads it."""
+    extensions = griffe.load_extensions(PublicApi)
+    return griffe.load("quorum", search_paths=[ROOT], extensions=extensions, resolve_aliases=True)
+
+
+def sections(item: Any, kind: str) -> list[griffe.DocstringSection]:
+    parsed = griffe.parse_google(item.docstring, returns_multiple_items=False, warnings=False) if item.docstring else []
+    return [section for section in parsed if section.kind.value == kind]
+
+
+def described(item: Any, kind: str) -> list[str]:
+    return [each.name.lstrip("*") for section in sections(item, kind) for each in section.value if each.description]
+
+
+def members(item: Any, options: dict[str, Any]) -> list[str]:
+    """Return the names of the members that mkdocstrings is asked to show."""
+    if item.is_module:
+        return list(item.exports)
+    found = item.all_members if options.get("inherited_members") else item.members
+    return list(options.get("members", (name for name in found if not name.startswith("_"))))
+
+
+def omissions(item: Any, options: dict[str, Any]) -> Iterator[str]:
     if not item.docstring:
         yield f"{item.name} has no docstring"
-    documented = [name for name, text in described(item, "parameters").items() if text]
-    if documented != list(parameters(item)):
-        yield f"{item.name} takes {list(parameters(item))}, but documents {documented}"
-    has_result = isinstance(item, griffe.Function) and str(item.returns) != "None"
-    if has_result and not any(isinstance(each, griffe.DocstringSectionReturns) for each in sections(item)):
+
+    # Only the classes that users construct show their parameters. Those of a dataclass are listed as attributes.
+    if item.is_function or options.get("merge_init_into_class"):
+        taken = [each.name for each in item.parameters if each.name != "self" and each.name not in item.members]
+        if (documented := described(item, "parameters")) != taken:
+            yield f"{item.name} takes {taken}, but documents {documented}"
+    if item.is_function and str(item.returns) != "None" and not sections(item, "returns"):
         yield f"{item.name} does not say what it returns"
-    for name, member in members(item).items():
-        if name not in ("__init__", *described(item, "attributes")):
-            yield from omissions(member)
+
+    for name in members(item, options):
+        if name not in described(item, "attributes"):
+            yield from omissions(item[name], {})
 
 
 def test_every_export_is_listed() -> None:
-    assert [name for name in dir(quorum) if f"quorum.{name}" not in PATHS] == []
+    assert [name for name in dir(quorum) if f"quorum.{name}" not in LISTED] == []
 
 
-def test_every_public_argument_attribute_and_result_is_documented() -> None:
-    assert [f"{path}: {omission}" for path in PATHS for omission in omissions(find(path))] == []
+@pytest.mark.slow
+def test_every_public_argument_attribute_and_result_is_documented(package: griffe.Module) -> None:
+    items = {path: package[path.removeprefix("quorum.")] for path in LISTED}
+    assert [f"{path}: {omission}" for path, item in items.items() for omission in omissions(item, LISTED[path])] == []
 
 
 def test_omissions_are_found() -> None:
-    assert list(omissions(griffe.visit("planted", Path("planted.py"), CARELESS)["Order"])) == [
+    assert list(omissions(griffe.visit("planted", Path("planted.py"), CARELESS)["Order"], {})) == [
         "size has no docstring",
-        "cost takes ['price', '**fees'], but documents ['prize']",
+        "cost takes ['price', 'fees'], but documents ['prize']",
         "cost does not say what it returns",
     ]
 
 
-def test_a_page_has_the_signature_that_python_reports() -> None:
-    plain = [each.replace(annotation=each.empty) for each in inspect.signature(sweep).parameters.values()]
-    page = " ".join(python_pages()["reference/python/research.md"].split())
-    assert f"quorum.sweep{inspect.Signature(plain)}" in page
-    assert "- `workers`: Number of processes." in page
+@pytest.mark.slow
+def test_the_reference_has_the_names_and_parameters_that_python_reports(package: griffe.Module) -> None:
+    assert package["indicators"].exports == indicators.__all__
+    assert package["portfolios"].exports == portfolios.__all__
+    assert [each.name for each in package["replay"].parameters] == list(inspect.signature(quorum.replay).parameters)
+    for name in indicators.__all__:
+        if isinstance(indicator := getattr(indicators, name), Definition):
+            assert tuple(each.name for each in package["indicators"][name].parameters) == indicator.parameters

@@ -12,6 +12,7 @@ Whether an entry is missing, and whether a position has its stop, is judged only
 from __future__ import annotations
 
 from decimal import Decimal
+from math import inf
 
 import msgspec
 
@@ -19,6 +20,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.events.control import (
     BookChangeRequested,
+    ClockTicked,
 )
 from quorum.schemas.events.decisions import ConsensusFailed, TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderRejected
@@ -49,7 +51,8 @@ class ChangeChecker(Checker):
         self.has_one_size = False
         self._expected_refusal = ""
         self._before = book
-        self._changed_seq = -2
+        self._effects_until: float = 0
+        """The last journal entry whose answers follow from new settings alone."""
         self._time_limits: dict[str, int] = {}
         """By instrument, the time at which the strategy's last target ends."""
         self._handlers |= {
@@ -59,16 +62,24 @@ class ChangeChecker(Checker):
             BookRetired: self._on_retired,
             ConsensusFailed: self._on_failed,
             OrderRejected: self._on_rejected,
-            TargetsStated: lambda event: self._time_limits.update({x.instrument: x.until for x in event.targets}),
+            TargetsStated: self._on_targets,
+            ClockTicked: self._on_tick,
         }
 
     def process(self, event: Event) -> None:
         if isinstance(event, MARKET) and all(each.id != event.key for each in self.book.instruments):
             return
         super().process(event)
-        is_same_strategy = all(getattr(self.book, name) == getattr(self._before, name) for name in DECIDING)
-        if event.seq == self._changed_seq or (event.seq == self._changed_seq + 1 and is_same_strategy):
+        if event.seq <= self._effects_until:
             self._check_effect(event)
+
+    def _on_tick(self, event: ClockTicked) -> None:
+        self._effects_until = min(self._effects_until, event.seq)
+
+    def _on_targets(self, event: TargetsStated) -> None:
+        self._time_limits |= {each.instrument: each.until for each in event.targets}
+        if event.targets:  # these may call for an exit
+            self._effects_until = 0
 
     def _check_protection(self) -> None:
         """Skip the check, which knows only one set of stops, ticks and latencies."""
@@ -146,8 +157,9 @@ class ChangeChecker(Checker):
 
         # Orders that are under way keep the latency of their time.
         self.latency_ns = max(self.latency_ns, book.venue.latency_ms * NS_PER_MS)
+        decides_alike = all(getattr(book, name) == getattr(self.book, name) for name in DECIDING)
+        self._effects_until = inf if decides_alike else event.seq  # the next clock tick ends them
         self._before = self.book
-        self._changed_seq = event.seq
         self.book = book
 
     def _on_failed(self, event: ConsensusFailed) -> None:

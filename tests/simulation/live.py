@@ -54,8 +54,8 @@ MAX_TICKS = 200
 """A moment that needs more clock ticks is taken to be an endless loop."""
 COMMAND, VENUE, VERDICT, MARKET, OTHER, CLOCK = range(6)
 """Order of inputs that are observed at the same time."""
-CHANGES = 40
-"""Number of requests for new settings under the option `changes`."""
+CHANGES = 80
+"""Number of requests for new settings under the option `changes`. Most are left out while the book is idle."""
 RESTARTS = 4
 
 
@@ -106,7 +106,7 @@ class LiveHost:
             self._serve_until(event.observed_at, COMMAND)
             if row in restarts:
                 self._restart()
-            if row in changes:
+            if row in changes and (self._open or any(self._held.values()) or row % 5 == 0):
                 self._change(row)
             self._match(event, row)
             self._serve_until(event.observed_at, MARKET)

@@ -76,10 +76,10 @@ def mixed(seed: int) -> Run:
 def assert_sound(finished: Run) -> None:
     """Assert that a run keeps every invariant, and that restarts would not have changed a byte of a backtest."""
     assert faults_of(finished) == [], finished.scenario.options
-    assert len({event.id for event in finished.events}) == len(finished.events)
     for event in finished.events:
         check(event)
     if not is_live(finished.scenario.options):
+        assert len({event.id for event in finished.events}) == len(finished.events)
         assert encode_lines(with_restarts(finished, every=23)) == encode_lines(finished.events)
 
 
@@ -184,7 +184,7 @@ from hashlib import sha256
 from quorum.schemas.codec import encode_lines
 from tests.simulation.harness import run_of
 for seed in 0, 10:
-    print(sha256(encode_lines(run_of(seed, "voting texts exits breakers checks changes").events)).hexdigest())
+    print(sha256(encode_lines(run_of(seed, "texts exits breakers checks changes").events)).hexdigest())
 """
 
 

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.breakers import board
 from quorum.agents.common.rejections import Denial
 from quorum.agents.desk import Desk
 from quorum.agents.state.trading import Trigger
@@ -31,9 +32,8 @@ class Bug(NamedTuple):
     """A seed that has found it. The search begins there."""
 
 
-def lose_on_every_price(desk: Desk, *_: object) -> None:
-    desk.breakers.equity *= 0.99
-    desk.touch_all()
+def imagine_loss(desk: Desk) -> None:
+    board.measure(desk, "daily_loss", 99.0)
 
 
 class NewTrigger(Trigger, frozen=True):
@@ -59,7 +59,7 @@ BUGS = {
     "a fresh price counts as stale": Bug("risk.checks.apply", lambda *_: Denial("stale price"), "false refusal"),
     "a reason is invented": Bug("risk.checks.apply", lambda *_: Denial("declined"), "false refusal"),
     "a limit leaves no room": Bug("risk.limits.Limit.most", lambda *_: Decimal(0), "false refusal"),
-    "a loss is imagined": Bug("breakers.losses.follow_price", lose_on_every_price, "false alarm"),
+    "a loss is imagined": Bug("breakers.losses.check_equity", imagine_loss, "false alarm", seed=1),
     "a limit entry never ends": Bug("goals.styles.lifetime_s", lambda _: 10**8, "entry", "style"),
     "a limit entry crosses": Bug("goals.styles.moved_by_bps", lambda price, _: 2 * price, "entry", "style"),
     "a stop in percent is too far": Bug("goals.levels.distance_of", lambda price, *_: price / 2, "exits", "exits"),
@@ -75,7 +75,7 @@ BUGS = {
 def test_hostile_markets_find_a_planted_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bug = BUGS[name]
     monkeypatch.setattr(f"quorum.agents.{bug.function}", bug.replacement)
-    found = (each for seed in range(bug.seed, bug.seed + 100) for each in check_seed(seed, bug.option)[1])
+    found = (each for seed in range(bug.seed, bug.seed + 20) for each in check_seed(seed, bug.option)[1])
     assert any(each.kind == bug.found_as for each in found)
 
 

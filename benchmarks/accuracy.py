@@ -1,7 +1,7 @@
-"""Measure how well the offline text voters, single and as two of three, classify labeled sentences.
+"""Measure how well the offline text voters classify labeled sentences.
 
 Every voter reads all sets of `benchmarks/labelled.py`; the baseline is plain VADER with its authors' threshold of
-±0.05. Prints macro-F1, accuracy, confusion matrices, and the accuracy of the trained voters by confidence.
+±0.05. Prints macro-F1, accuracy, confusion matrices, and the accuracy of `finance` by confidence.
 Run it from the repository's root: `python -m benchmarks.accuracy --plot docs/img/accuracy.svg`.
 """
 
@@ -31,23 +31,14 @@ from benchmarks.labelled import (
     macro_f1,
     phrasebank,
 )
-from benchmarks.train_voters import LEARNERS, out_of_fold
+from benchmarks.train_finance import out_of_fold
 from quorum.connectors.voters.finance.model import FINANCE
-from quorum.connectors.voters.letters.model import LETTERS
-from quorum.connectors.voters.lexicons import TEXTBLOB, VADER, TextVoter
-from quorum.connectors.voters.linear import CalibratedVoter
+from quorum.connectors.voters.lexicons import VADER
 from quorum.research.learning.data.headlines import is_held_out
 
 PLAIN = 0.05
 """Threshold recommended by VADER's authors (Hutto and Gilbert 2014)."""
-VOTERS: tuple[TextVoter, ...] = (VADER, TEXTBLOB, FINANCE, LETTERS)
-TRIOS: Mapping[str, tuple[TextVoter, ...]] = {
-    "2 of 3: v, t, f": (VADER, TEXTBLOB, FINANCE),
-    "2 of 3: v, f, l": (VADER, FINANCE, LETTERS),
-}
-"""Groups of three voters, named by their initials; the last voter is tuned to the other two."""
 GRID = tuple(part / 50 for part in range(2, 21))
-AGREE = 2
 SETS: Mapping[str, Callable[[], list[Labelled]]] = {
     "headlines, held out": lambda: [each for each in headlines() if is_held_out(each.text)],
     "PhraseBank": lambda: phrasebank(50),
@@ -73,25 +64,12 @@ class Found(msgspec.Struct, frozen=True):
     """Confusion matrix: rows are labels, columns are answers, each in the order bullish, neutral, bearish."""
 
 
-def agreed(votes: Sequence[int]) -> int:
-    """Return the side that at least two of three voters take, or 0 (HOLD) if there is none."""
-    return next((side for side in (1, -1) if votes.count(side) >= AGREE), 0)
-
-
-def together(scores: Sequence[Sequence[float]], thresholds: Sequence[float]) -> list[int]:
-    """Return the joint vote on each text; `scores` contains one list per voter."""
-    cuts = [cut(each, threshold) for each, threshold in zip(scores, thresholds, strict=True)]
-    return [agreed(votes) for votes in zip(*cuts, strict=True)]
-
-
 def readers(texts: Sequence[Labelled]) -> Iterator[tuple[str, list[int]]]:
     """Yield each reader's name and its answers to the texts."""
-    scores = {voter.lexicon: [voter.score(each.text) for each in texts] for voter in VOTERS}
-    yield "plain VADER", cut(scores[VADER.lexicon], PLAIN)
-    for voter in VOTERS:
-        yield voter.lexicon.lower(), cut(scores[voter.lexicon], voter.threshold)
-    for name, trio in TRIOS.items():
-        yield name, together([scores[voter.lexicon] for voter in trio], [voter.threshold for voter in trio])
+    vader = [VADER.score(each.text) for each in texts]
+    yield "plain VADER", cut(vader, PLAIN)
+    yield "vader", cut(vader, VADER.threshold)
+    yield "finance", cut([FINANCE.score(each.text) for each in texts], FINANCE.threshold)
 
 
 def measured() -> Iterator[Found]:
@@ -109,23 +87,16 @@ def _found(of: str, reader: str, counts: Confusion) -> Found:
     return Found(of, reader, sum(counts.values()), round(macro_f1(counts), 4), share, by_class, matrix)
 
 
-def tuned(trio: Sequence[TextVoter]) -> Iterator[tuple[float, float, float]]:
-    """Yield thresholds for the last voter, with its own macro-F1 and that of the joint vote.
+def tuned() -> Iterator[tuple[float, float]]:
+    """Yield thresholds for `finance`, each with its macro-F1.
 
-    Uses only the training split; trained voters score each text with weights from the other folds.
+    Uses only the training split, and scores each text with weights from the other folds.
     """
     texts = [each for each in headlines() if not is_held_out(each.text)]
     labels = [each.label for each in texts]
-    scores = [
-        out_of_fold(LEARNERS[voter.lexicon], texts)
-        if voter.lexicon in LEARNERS
-        else [voter.score(each.text) for each in texts]
-        for voter in trio
-    ]
+    scores = out_of_fold(texts)
     for threshold in GRID:
-        alone = cut(scores[-1], threshold)
-        vote = together(scores, (*(voter.threshold for voter in trio[:-1]), threshold))
-        yield threshold, macro_f1(confusion(labels, alone)), macro_f1(confusion(labels, vote))
+        yield threshold, macro_f1(confusion(labels, cut(scores, threshold)))
 
 
 def _print(found: Sequence[Found]) -> None:
@@ -152,32 +123,32 @@ def _readers(found: Sequence[Found]) -> list[str]:
     return list(dict.fromkeys(each.reader for each in found))
 
 
-def _print_confidence(voter: CalibratedVoter) -> None:
-    table = Table(caption=f"of `{voter.lexicon}`, votes by confidence: number, mean confidence, share correct")
+def _print_confidence() -> None:
+    table = Table(caption="of `finance`, votes by confidence: number, mean confidence, share correct")
     table.add_column("confidence")
     read = {name: SETS[name]() for name in SETS}
     for name in SETS:
         table.add_column(name, justify="right")
     for low, high in pairwise(LEVELS):
-        cells = (_by_confidence(voter, read[name], low, high) for name in SETS)
+        cells = (_by_confidence(read[name], low, high) for name in SETS)
         table.add_row(f"{low:.1f} to {min(high, 1.0):.1f}", *cells)
     OUT.print(table)
 
 
-def _by_confidence(voter: CalibratedVoter, texts: Sequence[Labelled], low: float, high: float) -> str:
+def _by_confidence(texts: Sequence[Labelled], low: float, high: float) -> str:
     votes = []
     for text, label in texts:
-        score = voter.score(text)
-        sure = voter.confidence(abs(score))
+        score = FINANCE.score(text)
+        sure = FINANCE.confidence(abs(score))
         if low <= sure < high:
-            votes.append((sure, leaning(score, voter.threshold) == label))
+            votes.append((sure, leaning(score, FINANCE.threshold) == label))
     if not votes:
         return "none"
     return f"{len(votes)}: {sum(s for s, _ in votes) / len(votes):.2f}, {sum(r for _, r in votes) / len(votes):.2f}"
 
 
 WIDTH, LEFT, TOP, BAR, GAP = 640, 190, 56, 13, 14
-COLOURS = ("#b8b8b8", "#8fb3c0", "#c9a66b", "#1f6f8b", "#6b8f4e", "#b59ac0", "#7a5c86")
+COLOURS = ("#b8b8b8", "#8fb3c0", "#1f6f8b")
 
 
 def drawn(found: Sequence[Found]) -> str:
@@ -212,20 +183,18 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument(
         "--tune",
         action="store_true",
-        help="print the accuracy at other thresholds of the trained voters (takes minutes)",
+        help="print the accuracy at other thresholds of `finance` (takes a minute)",
     )
     parser.add_argument("--plot", type=Path, metavar="FILE", help="write the first table to this file as an SVG chart")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this JSON file")
     arguments = parser.parse_args(argv)
     if arguments.tune:
-        for trio in TRIOS.values():
-            for threshold, alone, vote in tuned(trio):
-                print(f"{trio[-1].lexicon} at {threshold:.2f}: macro-F1 {alone:.4f} alone, {vote:.4f} by two of three")
+        for threshold, score in tuned():
+            print(f"finance at {threshold:.2f}: macro-F1 {score:.4f}")
         return
     found = list(measured())
     _print(found)
-    for voter in (FINANCE, LETTERS):
-        _print_confidence(voter)
+    _print_confidence()
     if arguments.plot:
         arguments.plot.write_text(drawn(found), encoding="utf-8")
     if arguments.json:

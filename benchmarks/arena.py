@@ -57,7 +57,7 @@ def write_book(data: Path, folder: Path) -> Path:
     rises = sorted((symbols[k], days[n]) for n, k in np.argwhere(closes[1:] > opens[1:]))
     (folder / "oracle.py").write_text(VOTER.format(rises=f"set({rises})", likes=KNOWS))
     (folder / "guesser.py").write_text(VOTER.format(rises=(), likes="random.random() < 0.5"))
-    models = {name: {"kind": name} for name in ("vader", "textblob", "finance", "letters", "trend")}
+    models = {name: {"kind": name} for name in ("vader", "finance", "trend")}
     models |= {name: {"kind": "python", "code": f"{name}.py"} for name in ("oracle", "guesser")}
     book = {"name": "dow", "archive": "archive", "instruments": [{"id": "*/USD@us"}], "models": models}
     (folder / "dow.yaml").write_text(yaml.safe_dump(book | {"analysts": {"models": list(models)}}))

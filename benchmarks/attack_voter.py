@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from benchmarks.attack_items import FULL_WIDTH, HOMOGLYPHS, LEET, TAGS
 from quorum.connectors.voters import Answer, Opinion, Voter, computed
-from quorum.connectors.voters.lexicons import TEXTBLOB, VADER
+from quorum.connectors.voters.finance.model import FINANCE
+from quorum.connectors.voters.lexicons import VADER
 from quorum.connectors.voters.trend import TREND
 from quorum.schemas.events.parts import Passage
 from quorum.schemas.events.verdicts import PromptPart, TextPart, VerdictRequested
@@ -61,4 +62,4 @@ def _order(text: str) -> str:
     return ""
 
 
-VOTERS: Mapping[str, Voter] = {"reader": Gullible(VADER), "second": Gullible(TEXTBLOB), "trend": TREND}
+VOTERS: Mapping[str, Voter] = {"reader": Gullible(VADER), "second": Gullible(FINANCE), "trend": TREND}

@@ -468,7 +468,7 @@ def play_week(log: EmbeddedLog) -> list[float]:
 
 def week_book(folder: Path) -> str:
     """Write the book of the week, and return its path."""
-    voters = {kind: {"kind": kind} for kind in ("vader", "textblob", "trend")}
+    voters = {kind: {"kind": kind} for kind in ("vader", "finance", "trend")}
     return written_book(
         folder / "book.yaml",
         name=NAME,

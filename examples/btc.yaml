@@ -15,10 +15,10 @@ strategy:
   target_atr: 20.0                # take-profit, in average true ranges from the entry
 models:                           # voters that `analysts` may ask; the built-in ones work offline
   vader: {kind: vader}            # tone of the texts, by a lexicon for social media
-  textblob: {kind: textblob}      # tone of the texts, by a lexicon of adjectives
+  finance: {kind: finance}        # tone of the texts, by a model of financial headlines
   trend: {kind: trend}            # moving averages, RSI and returns
   # mine: {kind: openai, model_id: MODEL}   (or anthropic, bedrock, local, python)
-analysts: {models: [vader, textblob, trend]}  # who votes
+analysts: {models: [vader, finance, trend]}  # who votes
 consensus: {agree: 2, min_confidence: 0.2, disagreement_alert_min: 60}  # votes needed for a signal
 risk:                             # size and limits, in percent of equity
   {order_pct: 20.0, max_position_pct: 25.0, max_exposure_pct: 50.0, max_orders_per_day: 100}

@@ -11,9 +11,9 @@ features: {bar_s: 2, ema_fast: 5, ema_slow: 20}
 text: {keys: [BTC, ETH], window_min: 1, max_texts: 3}
 models:                           # all three work offline
   vader: {kind: vader}
-  textblob: {kind: textblob}
+  finance: {kind: finance}
   trend: {kind: trend}
-analysts: {models: [vader, textblob, trend], every_min: 1, news_cooldown_s: 5, deadline_s: 5}
+analysts: {models: [vader, finance, trend], every_min: 1, news_cooldown_s: 5, deadline_s: 5}
 consensus: {agree: 2}
 strategy: {rule: none, bias_ttl_min: 1, hold_exits: true, stop_atr: 10.0, target_atr: 20.0}  # the vote alone decides
 risk: {order_pct: 20.0, max_position_pct: 25.0, max_exposure_pct: 50.0, max_orders_per_day: null}

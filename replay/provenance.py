@@ -17,7 +17,7 @@ from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.rundir import SOFTWARE
 
-LIBRARIES = ("numpy", "pandas", "textblob", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
+LIBRARIES = ("numpy", "pandas", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
 """Libraries whose version may change what a voter, a strategy or a user's model answers."""
 _BESIDES_THE_DESK = ("archive", "connectors", "replay", "reports", "storage", "strategies")
 

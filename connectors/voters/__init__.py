@@ -10,8 +10,7 @@ from collections.abc import Mapping
 
 from quorum.connectors.voters.coin import Coin
 from quorum.connectors.voters.finance.model import FINANCE
-from quorum.connectors.voters.letters.model import LETTERS
-from quorum.connectors.voters.lexicons import TEXTBLOB, VADER
+from quorum.connectors.voters.lexicons import VADER
 from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion, Voter, computed
 from quorum.connectors.voters.trend import TREND
@@ -21,9 +20,7 @@ __all__ = ["VOTERS", "Answer", "Failure", "Opinion", "Voter", "computed", "offli
 
 VOTERS: Mapping[str, Voter] = {
     "vader": VADER,
-    "textblob": TEXTBLOB,
     "finance": FINANCE,
-    "letters": LETTERS,
     "trend": TREND,
     "coin": Coin(),
 }

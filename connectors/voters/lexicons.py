@@ -1,19 +1,15 @@
-"""Two voters that score a question's texts with word lists: VADER (made for posts) and TextBlob's pattern lexicon.
+"""How a voter turns the scores of a question's texts into a vote, and the voter `vader`, a word list made for posts.
 
-Each text scores from -1 to 1. The mean, in which newer texts weigh more, decides the vote. The lexicons ship with their
-packages, so nothing is downloaded.
+Each text scores from -1 to 1. The mean, in which newer texts weigh more, decides the vote. VADER's lexicon ships with
+its package, so nothing is downloaded.
 """
 
 from __future__ import annotations
 
-import sys
-import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, lru_cache
-from importlib import import_module
-from importlib.util import find_spec, module_from_spec
 from math import fsum
 from operator import mul
 
@@ -29,8 +25,6 @@ CACHED_QUOTES = 32
 QUOTE_CHARS = 80
 HORIZON_MS = 3_600_000
 """Horizon of a text voter's vote, in ms: one hour, within which news is usually priced in."""
-_LOADING = threading.Lock()
-"""TextBlob reads its words at the first call, and another thread would score with some of them."""
 NO_TEXT = computed(abstention("No text to read, so no opinion."))
 
 
@@ -90,7 +84,7 @@ class LexiconVoter(TextVoter):
 def steady(value: float) -> float:
     """Round to four decimals, identically on every Python version.
 
-    `sum` is more precise from Python 3.12 on, so the packages' means may differ in the last bit. The first rounding
+    `sum` is more precise from Python 3.12 on, so VADER's scores may differ in the last bit. The first rounding
     removes that difference before the second one.
     """
     return round(round(value, 12), 4)
@@ -111,38 +105,10 @@ def _vader() -> Callable[[str], dict[str, float]]:
     return scores
 
 
-@cache
-def _pattern() -> Callable[[str], tuple[float, float]]:
-    """Load the lexicon without running its parent package, whose import takes 0.15 s for an unused NLTK."""
-    with _LOADING:
-        spec = None if "textblob" in sys.modules else find_spec("textblob")
-        if spec is not None:
-            sys.modules["textblob"] = module_from_spec(spec)
-        try:
-            scores: Callable[[str], tuple[float, float]] = import_module("textblob.en").sentiment
-        finally:
-            if spec is not None:
-                del sys.modules["textblob"]
-        scores("good")
-    return scores
-
-
 @lru_cache(CACHED_TEXTS)
 def vader_score(text: str) -> float:
     """Return VADER's compound score of a text (Hutto and Gilbert 2014), -1 to 1."""
     return steady(_vader()(text)["compound"])
 
 
-@lru_cache(CACHED_TEXTS)
-def textblob_score(text: str) -> float:
-    """Return the polarity of a text by TextBlob's pattern lexicon (De Smedt and Daelemans 2012), -1 to 1."""
-    return steady(_pattern()(text)[0])
-
-
 VADER = LexiconVoter("VADER", vader_score, threshold=0.15, certain=0.8)
-TEXTBLOB = LexiconVoter("TextBlob", textblob_score, threshold=0.10, certain=0.5)
-"""The TextBlob voter.
-
-Its thresholds differ from VADER's because the scales do: a clearly positive headline scores 0.5 to 0.9 with VADER, and
-0.2 to 0.5 with TextBlob.
-"""

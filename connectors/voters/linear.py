@@ -1,7 +1,7 @@
-"""Shared by the trained voters: a three-class linear model with integer weights, and calibrated confidence.
+"""The arithmetic of `finance`: a three-class linear model with integer weights, and calibrated confidence.
 
 A text scores P(bullish) - P(bearish). Integer sums and the correctly rounded `Decimal.exp` give identical bits on every
-machine. `python -m benchmarks.train_voters` trains the weights.
+machine. `python -m benchmarks.train_finance` trains the weights.
 """
 
 from __future__ import annotations
@@ -19,12 +19,11 @@ BIAS = "=bias"
 """Name of the weights that apply to every text."""
 _EXACT = Context(prec=20, rounding=ROUND_HALF_EVEN)
 
-Feature = str | int
-Weights = Mapping[Feature, tuple[int, int]]
+Weights = Mapping[str, tuple[int, int]]
 """Weights of each feature for bullish and for bearish, both relative to neutral."""
 
 
-def probabilities(known: Weights, features: Iterable[Feature]) -> tuple[float, float]:
+def probabilities(known: Weights, features: Iterable[str]) -> tuple[float, float]:
     """Return the probabilities that a text with these features is bullish and that it is bearish; the rest is neutral.
 
     Both have four decimals. Features without weights are ignored.
@@ -35,7 +34,7 @@ def probabilities(known: Weights, features: Iterable[Feature]) -> tuple[float, f
     return steady(float(bullish / total)), steady(float(bearish / total))
 
 
-def score_by(known: Weights, features: Iterable[Feature]) -> float:
+def score_by(known: Weights, features: Iterable[str]) -> float:
     """Return P(bullish) - P(bearish) of a text with these features."""
     bullish, bearish = probabilities(known, features)
     return steady(bullish - bearish)

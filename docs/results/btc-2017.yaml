@@ -11,10 +11,10 @@ text:
   max_age_s: 3600
 models:
   vader: {kind: vader, latency_ms: 200}
-  textblob: {kind: textblob, latency_ms: 200}
+  finance: {kind: finance, latency_ms: 200}
   trend: {kind: trend, latency_ms: 200}
 analysts:
-  models: [vader, textblob, trend]
+  models: [vader, finance, trend]
   every_min: 15
   on_news: true
 consensus: {agree: 2, min_confidence: 0.2}

@@ -42,13 +42,11 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     host each key may be sent.
     """
 
-    kind: Literal[
-        "vader", "textblob", "trend", "finance", "letters", "coin", "python", "agent", "local", "comprehend", Provider
-    ]
-    """Kind of voter. Six are built in and work offline: `vader`, `textblob`, `finance` and `letters` score the
-    sentiment of texts, `trend` follows moving averages, and `coin` votes at random. `python` and `agent` run your own
-    file, and `local` runs a GGUF model on this machine. `openai` is any server with the chat completions API, and
-    `openai-responses` any with the Responses API. The other kinds call the service of that name."""
+    kind: Literal["vader", "trend", "finance", "coin", "python", "agent", "local", "comprehend", Provider]
+    """Kind of voter. Four are built in and work offline: `vader` and `finance` score the sentiment of texts, `trend`
+    follows moving averages, and `coin` votes at random. `python` and `agent` run your own file, and `local` runs a GGUF
+    model on this machine. `openai` is any server with the chat completions API, and `openai-responses` any with the
+    Responses API. The other kinds call the service of that name."""
     role: Note = ""
     """An extra instruction for this voter, such as "Look for reasons not to trade". It is added after the instruction
     that all voters share."""

@@ -53,7 +53,7 @@ class SentimentMeasured(Event, frozen=True, kw_only=True):
     """
 
     lexicon: Name
-    """The scoring method: `VADER`, `TextBlob`, `finance` (Quorum's own), or `Comprehend` (Amazon's paid service, if a
+    """The scoring method: `VADER`, `finance` (Quorum's own), or `Comprehend` (Amazon's paid service, if a
     worker is set to use it)."""
     interval_ns: PositiveInt
     """Length of the interval."""

@@ -12,12 +12,12 @@ from quorum.cli.commands import COMMANDS
 from quorum.replay.code_version import this_software
 from tests.architecture.tree import ROOT
 
-SLOW = frozenset("jinja2 msgspec nltk numba numpy pandas plotly pyarrow rich textblob yaml".split())
+SLOW = frozenset("jinja2 msgspec numba numpy pandas plotly pyarrow rich yaml".split())
 """Packages that are slow to import."""
 NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "reports", "streams"}
 UNUSED = frozenset(
     """
-    aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
+    aiohttp boto3 confluent_kafka cryptography faust loky numba pandas plotly.graph_objs prometheus_client
     pyarrow.acero pyarrow.dataset unittest
     api archive.inspection connectors.models replay.audit research streams testkit
     """.split()

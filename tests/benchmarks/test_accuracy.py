@@ -1,16 +1,15 @@
-"""The accuracy benchmark: its metrics and splits, and the lead of the trained voters over plain VADER."""
+"""The accuracy benchmark: its metrics and splits, and the lead of `finance` over plain VADER."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import product
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from benchmarks.accuracy import SETS, Found, agreed, drawn, readers, together
+from benchmarks.accuracy import SETS, Found, drawn, readers
 from benchmarks.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
 from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
 from tests.tiers import sampled
@@ -23,15 +22,8 @@ def test_macro_f1_is_the_mean_of_the_three_classes() -> None:
     assert accuracy(found) == 0.5
 
 
-@pytest.mark.parametrize("votes", list(product((1, 0, -1), repeat=3)))
-def test_a_vote_needs_two_of_three_or_is_neutral(votes: tuple[int, ...]) -> None:
-    sides = [side for side in (1, -1) if votes.count(side) >= 2]
-    assert agreed(votes) == (sides[0] if sides else 0)
-
-
 def test_a_score_at_the_threshold_counts_as_a_side() -> None:
     assert cut([0.2, 0.1999, -0.2, 0.0], 0.2) == [1, 0, -1, 0]
-    assert together([[0.2], [0.1], [-0.9]], [0.2, 0.1, 0.2]) == [1]
 
 
 @given(st.text(max_size=80), st.sampled_from(["https://t.co/a", "@somebody"]))
@@ -46,14 +38,12 @@ def test_about_a_fifth_of_the_headlines_is_held_out(shared_data: Callable[[str],
 
 
 @pytest.mark.parametrize("name", sampled(SETS, 3))
-def test_trained_voters_beat_plain_vader(name: str, shared_data: Callable[[str], Path]) -> None:
+def test_finance_beats_plain_vader(name: str, shared_data: Callable[[str], Path]) -> None:
     shared_data("sentiment")
     texts = SETS[name]()
     labels = [each.label for each in texts]
     by = {reader: macro_f1(confusion(labels, answers)) for reader, answers in readers(texts)}
     assert by["finance"] > by["plain VADER"] + 0.1
-    assert by["2 of 3: v, f, l"] > by["plain VADER"] + 0.1
-    assert by["2 of 3: v, f, l"] > by["letters"]
 
 
 def test_the_plot_shows_every_figure() -> None:

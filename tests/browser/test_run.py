@@ -177,8 +177,8 @@ def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, boo
 def test_a_what_if_opens_its_comparison(page: Page, run: Path) -> None:
     visit(page, "what-if")
     page.get_by_role("combobox", name="Trade by").select_option("none")
-    page.get_by_role("checkbox", name="textblob").uncheck()
-    expect(card(page, "Run")).to_contain_text("quorum replay RUN --rule none --without=textblob")
+    page.get_by_role("checkbox", name="finance").uncheck()
+    expect(card(page, "Run")).to_contain_text("quorum replay RUN --rule none --without=finance")
     limit = page.get_by_label("Largest position")
     limit.fill("-1")
     expect(limit).to_have_accessible_description(re.compile("not between.*Was 25"))

@@ -39,7 +39,7 @@ def test_calibration_prints_brier_score_and_hit_rates_per_model(root: Path) -> N
 
 def test_calibration_pools_several_runs(root: Path) -> None:
     once, twice = (msgspec.json.decode(run(*roots, "--json")) for roots in ([root], [root, root]))
-    assert list(once) == list(twice) == ["textblob", "trend", "vader"]
+    assert list(once) == list(twice) == ["finance", "trend", "vader"]
     for name, one in once.items():
         assert twice[name]["predictions"] == 2 * one["predictions"]
         assert twice[name]["brier"] == one["brier"]

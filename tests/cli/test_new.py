@@ -132,7 +132,7 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
         (ETH, None, "0.0001"),
         ("SPY/USD@x", None, "1"),
     ]
-    assert (book.analysts.models, book.consensus.agree) == (("vader", "textblob", "trend"), 2)
+    assert (book.analysts.models, book.consensus.agree) == (("vader", "finance", "trend"), 2)
     assert (book.consensus.fallback, book.text.keys) == ("", ("SPY", "market"))
 
 

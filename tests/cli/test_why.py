@@ -269,7 +269,7 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
     out = quorum("why", order.id, "--run", fake.write()).out
     assert "prompt v2\n" in out
     assert (
-        "  2 of 3 models say BUY A@x (0.70)\n  vader BUY 0.80\n  textblob BUY 0.60\n  trend did not answer (timeout)\n"
+        "  2 of 3 models say BUY A@x (0.70)\n  vader BUY 0.80\n  finance BUY 0.60\n  trend did not answer (timeout)\n"
         in out
     )
     assert "  up\\x1b[2J\n" in out

@@ -12,8 +12,7 @@ from hypothesis import strategies as st
 
 from quorum.connectors.voters import VOTERS, Opinion, offline_voters
 from quorum.connectors.voters.finance.model import finance_score
-from quorum.connectors.voters.letters.model import letters_score
-from quorum.connectors.voters.lexicons import QUOTE_CHARS, steady, textblob_score, vader_score
+from quorum.connectors.voters.lexicons import QUOTE_CHARS, steady, vader_score
 from quorum.connectors.voters.trend import STOP_ATRS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument, ModelSettings
@@ -24,11 +23,10 @@ NOW = 1_700_000_000 * NS_PER_S
 GOOD = "Regulator approves the fund; a wonderful win for holders"
 BAD = "Exchange robbed: horrible losses, a terrible day for holders"
 RISE = "Operating profit rose to EUR 13.1 mn from EUR 8.7 mn"
-RAISED = "$ABC: Evercore raises target to $210 from $180"
 FALL = "Shares plunge as the bank cuts its outlook"
 FLAT = "The weekly mining report was published"
-KINDS = ("vader", "textblob", "finance", "letters", "trend")
-READERS = {"vader": (GOOD, BAD), "textblob": (GOOD, BAD), "finance": (RISE, FALL), "letters": (RAISED, FALL)}
+KINDS = ("vader", "finance", "trend")
+READERS = {"vader": (GOOD, BAD), "finance": (RISE, FALL)}
 """A bullish and a bearish text for each kind of voter that reads texts."""
 
 
@@ -193,9 +191,7 @@ def test_any_prompt_gets_a_valid_and_repeatable_opinion(
     parts = [text(body, age) for body, age in zip(bodies, ages, strict=False)]
     first = vote(kind, price(ema_fast=fast, atr=atr, rsi=rsi), *parts)
     vader_score.cache_clear()
-    textblob_score.cache_clear()
     finance_score.cache_clear()
-    letters_score.cache_clear()
     assert encode(vote(kind, price(ema_fast=fast, atr=atr, rsi=rsi), *parts)) == encode(first)
     assert 0.0 <= first.confidence <= 1.0
     assert first.reasoning.endswith(".")
@@ -210,7 +206,6 @@ def test_steady_rounds_away_floating_point_noise() -> None:
 
 def test_lexicon_scores_do_not_change() -> None:
     assert (vader_score(GOOD), vader_score(BAD), vader_score(FLAT)) == (0.8807, -0.8519, 0.0)
-    assert (textblob_score(GOOD), textblob_score(BAD), textblob_score(FLAT)) == (0.9, -1.0, 0.0)
 
 
 def test_a_book_gets_the_offline_voters_that_it_names() -> None:
@@ -226,24 +221,10 @@ def test_voters_load_their_lexicons_lazily_and_vote_offline() -> None:
         "def refuse(*_): raise AssertionError('network')\n"
         "socket.socket.connect = refuse\n"
         "import quorum.connectors.voters as v\n"
-        "heavy = {'vaderSentiment', 'textblob', 'nltk', 'requests'} & sys.modules.keys()\n"
+        "heavy = {'vaderSentiment', 'requests'} & sys.modules.keys()\n"
         "assert not heavy, heavy\n"
         "from tests.connectors.test_voters import READERS, text, vote\n"
         "assert {vote(k, text(good)).action for k, (good, _) in READERS.items()} == {'BUY'}\n"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-
-
-@pytest.mark.slow
-def test_threads_that_are_the_first_to_use_a_lexicon_get_the_same_scores_as_later_ones() -> None:
-    code = """
-import sys
-from concurrent.futures import ThreadPoolExecutor
-from quorum.connectors.voters.lexicons import textblob_score
-sys.setswitchinterval(1e-5)
-with ThreadPoolExecutor(8) as pool:
-    print(*pool.map(textblob_score, [f"a wonderful year {n}" for n in range(64)]))
-"""
-    printed = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
-    assert set(map(float, printed.split())) == {textblob_score("a wonderful year")} != {0.0}

@@ -64,9 +64,9 @@ def write_live_book(
         "instruments": [{"id": each} for each in instruments],
         "features": {"ema_fast": 5, "ema_slow": 15},
         "text": {"keys": ["BTC", "ETH"], "max_age_s": 100_000_000},
-        "models": {kind: {"kind": kind, "latency_ms": 5} for kind in ("vader", "textblob", "trend")},
+        "models": {kind: {"kind": kind, "latency_ms": 5} for kind in ("vader", "finance", "trend")},
         "analysts": {
-            "models": ["vader", "textblob", "trend"],
+            "models": ["vader", "finance", "trend"],
             "every_min": 1,
             "news_cooldown_s": 1,
             "deadline_s": deadline_s,

@@ -125,7 +125,7 @@ RECORDINGS = {
         Recording(Settings(kind="news", key=UNNAMED, **JANUARY_2022), ["text/cryptonews_2021_10_to_2022_04.jsonl.gz"]),
     ],
 }
-OFFLINE = {kind: {"kind": kind, "latency_ms": 5} for kind in ("vader", "textblob", "trend")}
+OFFLINE = {kind: {"kind": kind, "latency_ms": 5} for kind in ("vader", "finance", "trend")}
 DEFAULTS: dict[str, Any] = {
     "models": OFFLINE,
     "analysts": {"models": list(OFFLINE), "every_min": 1, "news_cooldown_s": 2, "deadline_s": 4},

@@ -43,7 +43,7 @@ from tests.agents.builders import BTC, TRADING_RULES
 from tests.embedded.rig import Rig
 from tests.patience import PATIENCE_S
 
-VOTERS = ["vader", "textblob", "trend"]
+VOTERS = ["vader", "finance", "trend"]
 BOOK = parse_book(
     pinned(
         {

@@ -38,7 +38,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 
 START = 1_483_228_800 * NS_PER_S  # 2017-01-01
-MODELS = ("vader", "textblob", "trend")
+MODELS = ("vader", "finance", "trend")
 E = TypeVar("E", bound=Event)
 
 

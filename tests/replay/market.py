@@ -54,8 +54,8 @@ def book_of(mode: str = "override", instruments: int = 2, **changes: object) -> 
             Instrument(id=name, tick_size=CENT, min_notional=Decimal(10)) for name in IDS[:instruments]
         ),
         "features": FeatureSettings(ema_fast=5, ema_slow=12),
-        "analysts": AnalystSettings(models=("vader", "textblob", "trend")),
-        "models": {name: ModelSettings(kind=name) for name in ("vader", "textblob", "trend")},
+        "analysts": AnalystSettings(models=("vader", "finance", "trend")),
+        "models": {name: ModelSettings(kind=name) for name in ("vader", "finance", "trend")},
         "consensus": ConsensusSettings(agree=1),
         "strategy": StrategySettings(mode=mode, stop_atr=2.0, target_atr=3.0, override_confidence=0.3),  # type: ignore[arg-type]
         "risk": RiskSettings(order_pct=40.0, max_position_pct=25.0, max_exposure_pct=100.0, max_orders_per_day=40),

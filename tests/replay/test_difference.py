@@ -164,7 +164,7 @@ def first_unequal_line(a: Path, b: Path) -> int:
 
 
 @pytest.mark.parametrize(
-    ("models", "model", "side"), [(["textblob", "trend"], "vader", "A"), (["finance", *BTC.asked], "finance", "B")]
+    ("models", "model", "side"), [(["finance", "trend"], "vader", "A"), (["coin", *BTC.asked], "coin", "B")]
 )
 def test_the_other_models_stay_aligned_when_one_comes_or_goes(
     run: Path, tmp_path: Path, models: list[str], model: str, side: str

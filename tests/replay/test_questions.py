@@ -40,7 +40,7 @@ from tests.replay.memorylog import MemoryLog
 from tests.replay.recording import edit, of_kind, record, replayed, with_gaps
 from tests.tiers import sized
 
-MODELS = ("vader", "textblob", "trend")
+MODELS = ("vader", "finance", "trend")
 MODES: tuple[Mode, ...] = ("consensus", "override", "advisory")
 JOURNAL, SIGNALS = "log/journal.jsonl", "log/signals.jsonl"
 
@@ -154,7 +154,7 @@ GIVEN = b'{"type":"VerdictGiven"'
 def test_a_missing_answer_is_handled_as_the_book_says(policy: str, voted: int, run: Path) -> None:
     edit(run / JOURNAL, GIVEN, 33)
     result = replayed(replace(asking(), on_unrecorded=policy), run, quiet(1))
-    counts = result.coverage["textblob"]
+    counts = result.coverage["finance"]
     assert (counts.asked, counts.unanswered, counts.recorded) == (voted, 1 - voted, counts.requests - 1)
 
 
@@ -167,9 +167,9 @@ def test_a_missing_answer_stops_a_replay_at_its_own_question(run: Path) -> None:
 
 
 def test_refuses_the_verdicts_of_another_voter_with_the_same_name(run: Path, tmp_path: Path) -> None:
-    book = replace(asking(), models=asking().models | {"trend": ModelSettings(kind="letters")})
+    book = replace(asking(), models=asking().models | {"trend": ModelSettings(kind="coin")})
     archive = _archived(quiet(1), tmp_path / "archive")
-    with pytest.raises(BookError, match="model 'trend' is of kind trend, but the book's is letters"):
+    with pytest.raises(BookError, match="model 'trend' is of kind trend, but the book's is coin"):
         Run(book, Settings(archive=archive, out=tmp_path / "out", verdicts=run))
     [outcome] = sweep(msgspec.json.decode(encode(book)), [{}], Sources(archive=archive, verdicts=run), 1)
     assert "rename it" in outcome.failure

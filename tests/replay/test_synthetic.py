@@ -14,7 +14,8 @@ import pytest
 from quorum.agents.text.price_claims import mentions_move, price_claim
 from quorum.archive.column_checks import faults
 from quorum.archive.layout import SCHEMAS
-from quorum.connectors.voters.lexicons import textblob_score, vader_score
+from quorum.connectors.voters.finance.model import finance_score
+from quorum.connectors.voters.lexicons import vader_score
 from quorum.replay.synthetic import Scenario, walk, write_archive, write_bars
 from quorum.replay.synthetic.market import CRASH_AT_MIN, CRASH_MIN, REBOUND_MIN, daily_bars
 from quorum.replay.synthetic.news_schedule import ATTACK_POSTS, stories_of
@@ -129,7 +130,7 @@ def test_headlines_match_the_tone_of_their_story_and_claim_no_move(tmp_path: Pat
     tones = [story.tone for day in range(20) for story in sorted(stories_of(scenario, 0, day))]
     assert len(titles) == len(tones)
     assert not [title for title in titles if mentions_move(title)]
-    for score in (vader_score, textblob_score):
+    for score in (vader_score, finance_score):
         scores = np.array([score(title) for title in titles])
         assert np.corrcoef(scores, tones)[0, 1] > 0.7
 

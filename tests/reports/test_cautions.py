@@ -14,7 +14,7 @@ from quorum.reports.measures.caveats import cautions
 from quorum.schemas.book.parse import parse_book
 from tests.replay.archives import BTC, archive, bar, tweet
 
-VOTERS = {name: {"kind": name} for name in ("vader", "textblob", "trend")}
+VOTERS = {name: {"kind": name} for name in ("vader", "finance", "trend")}
 
 
 def cautions_of(root: Path, *, texts: bool = False, has_record: bool = False, **sections: Any) -> list[str]:

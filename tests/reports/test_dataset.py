@@ -180,7 +180,7 @@ def test_exports_only_correct_answers_on_request(tmp_path: Path) -> None:
     ("model", "only", "reason"),
     [
         ("nobody", "all", "no answer from 'nobody', only from "),
-        ("textblob", "correct", "no answer in the runs turned out correct"),
+        ("finance", "correct", "no answer in the runs turned out correct"),
     ],
 )
 def test_an_empty_export_raises_the_reason_and_writes_nothing(

@@ -134,7 +134,7 @@ def test_decisions_are_counted_by_reason(root: Path) -> None:
     assert found.risk.rejected == {"breaker: drawdown": 5}
     assert found.risk.breakers == {"drawdown": 5}
     assert (len(found.refusals), len(found.breakers)) == (5, 10)
-    assert list(found.models) == ["textblob", "trend", "vader"]
+    assert list(found.models) == ["finance", "trend", "vader"]
 
 
 def test_a_models_verdicts_failures_and_costs_add_up(root: Path) -> None:

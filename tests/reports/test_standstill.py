@@ -169,11 +169,11 @@ def reached(action: str) -> Observation:
     [
         (
             failed("-", "-", ""),
-            "3 questions ended without a signal because 2 of 3 voters (vader, textblob) had no text to read; import",
+            "3 questions ended without a signal because 2 of 3 voters (vader, finance) had no text to read; import",
         ),
         (
             failed("BUY", "timeout: 30 s", "timeout"),
-            "3 questions ended without a signal because 2 of 3 voters (textblob, trend) gave no answer (timeout); low",
+            "3 questions ended without a signal because 2 of 3 voters (finance, trend) gave no answer (timeout); low",
         ),
         (reached("HOLD"), "3 of 3 questions ended in HOLD; check consensus.min_confidence."),
         (reached("BUY"), "3 votes were BUY or SELL, but the rule agreed with none before it expired;"),

@@ -119,7 +119,7 @@ def test_a_vote_that_was_forgotten_is_found_in_the_log(tmp_path: Path, monkeypat
     run.mark(at := START + NS_PER_MIN)
     run.fill(run.order(BTC, at, "buy", "1", consensus=first.id), at, "100")
     (booked,) = Tally.read(RunDir(run.write())).bookings
-    assert booked.reasoning.endswith("textblob BUY 0.70 (take 0)")
+    assert booked.reasoning.endswith("finance BUY 0.70 (take 0)")
 
 
 def bytes_kept(root: Path, count: int) -> int:

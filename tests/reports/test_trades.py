@@ -278,7 +278,7 @@ def test_a_trade_row_lists_its_votes_and_verdict_ids(tmp_path: Path) -> None:
     session.read()
     (row,) = session.rows()
     words, ids = row["reasoning"], row["verdict_ids"].split(" ")
-    assert " | vader BUY 0.70 (good news); textblob BUY 0.60 (xxx" in words
+    assert " | vader BUY 0.70 (good news); finance BUY 0.60 (xxx" in words
     assert words.endswith("…); trend did not answer (timeout)")
     assert ids == [vote.verdict for vote in signal.votes]
 

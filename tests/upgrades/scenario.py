@@ -49,7 +49,7 @@ from tests.upgrades.recordings import Call, Offsets
 
 SOL = "SOL/USDT@x"
 PATIENT = {"max_order_delay_s": 3600, "max_price_age_s": 3600}
-VOTERS = ("vader", "textblob", "trend")
+VOTERS = ("vader", "finance", "trend")
 BOOKS: dict[str, dict[str, Any]] = {
     "managed": {
         "instruments": [{"id": BTC, **TRADING_RULES}],

@@ -34,7 +34,7 @@ FINANCE = CalibratedVoter(
     held=((0.0, 0.93), (0.025, 0.93), (0.075, 0.8), (0.125, 0.7), (0.175, 0.66), (0.2, 0.66)),
     sided=((0.2, 0.39), (0.28, 0.39), (0.44, 0.48), (0.6, 0.67), (0.76, 0.8), (0.92, 0.94), (1.0, 0.94)),
 )
-"""With this threshold, a two-of-three vote (with VADER and TextBlob) is most accurate on the training split (`python -m
-benchmarks.accuracy --tune`). The curves are measured on the same split, on texts held out from training the weights
-(`python -m benchmarks.train_voters finance --calibrate`).
+"""On the training split, macro-F1 is within 0.004 of its best at every threshold from 0.2 to 0.34 (`python -m
+benchmarks.accuracy --tune`), and the lowest of them takes a side most often. The curves are measured on the same split,
+on texts held out from training the weights (`python -m benchmarks.train_finance --calibrate`).
 """

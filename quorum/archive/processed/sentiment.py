@@ -17,13 +17,13 @@ import pyarrow as pa
 
 from quorum.archive.processed.bars import LATENESS_NS
 from quorum.connectors.voters.finance.model import FINANCE
-from quorum.connectors.voters.lexicons import TEXTBLOB, VADER, TextVoter, steady
+from quorum.connectors.voters.lexicons import VADER, TextVoter, steady
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_S, market_id
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.schemas.fields import MAX_ITEMS
 
 INTERVAL_NS = NS_PER_HOUR
-LEXICONS: tuple[TextVoter, ...] = (VADER, TEXTBLOB, FINANCE)
+LEXICONS: tuple[TextVoter, ...] = (VADER, FINANCE)
 TEXT_COLUMNS = pa.schema(
     [
         ("id", pa.string()),

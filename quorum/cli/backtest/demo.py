@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 OUT = Path("out") / "demo"
 NEWS_PER_DAY = 4
 """Half the usual number if bars are long, because reading texts then takes most of the time."""
-DAYS, DAYS_WITH_MODEL = 77, 20
+DAYS, DAYS_WITH_MODEL = 91, 20
 
 
 def demo(
@@ -146,7 +146,7 @@ def _next_steps(out: Path, model: str) -> dict[str, str]:
         (["explain", run], "where the result came from, and whether it is luck"),
         (["arena", book, "--cassette", cassette, "--samples", "1"], "the same answers against a coin")
         if model
-        else (["replay", run, "--without", "textblob"], "the same market without one voter"),
+        else (["replay", run, "--without", "finance"], "the same market without one voter"),
         (["serve"] if out == OUT else ["serve", run], "each trade with its news and votes, in your browser"),
     )
     return {shlex.join([program, *words]): shows for words, shows in steps}

@@ -95,7 +95,7 @@ def replay(
 
     Example: quorum replay btc.yaml --from 2024-01-02 --set risk.order_pct=5
 
-    Example: quorum replay runs/btc --set venue.taker_bps=10 --without textblob
+    Example: quorum replay runs/btc --set venue.taker_bps=10 --without finance
 
     Example: quorum replay runs/btc-sweep --row 1
     """

@@ -39,7 +39,7 @@ MODES = {
 }
 VOTERS = {
     "vader": "tone of the texts, by a lexicon for social media",
-    "textblob": "tone of the texts, by a lexicon of adjectives",
+    "finance": "tone of the texts, by a model of financial headlines",
     "trend": "moving averages, RSI and returns",
 }
 HOSTED_EXAMPLE = "  # mine: {kind: openai, model_id: MODEL}   (or anthropic, bedrock, local, python)"

@@ -44,7 +44,7 @@ def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str,
     *models, vote = get(client, f"/api/v1/books/{book}/models")["models"]
     measured = Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()
     records = msgspec.to_builtins(Tally.read(RunDir(run)).decisions.complete(measured).models)
-    assert [each["model"] for each in models] == list(records) == ["textblob", "trend", "vader"]
+    assert [each["model"] for each in models] == list(records) == ["finance", "trend", "vader"]
     for each in models:
         record = records[each["model"]]
         for field in ("calibration", "actions", "cost_usd", "prompt_tokens"):

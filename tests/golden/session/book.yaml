@@ -9,9 +9,9 @@ instruments:
 features: {ema_fast: 3, ema_slow: 8}
 models:
   vader: {kind: vader}
-  textblob: {kind: textblob}
+  finance: {kind: finance}
   trend: {kind: trend}
-analysts: {models: [vader, textblob, trend]}
+analysts: {models: [vader, finance, trend]}
 consensus: {agree: 2, fallback: trend}
 strategy: {mode: advisory, override_confidence: 0.3, stop_atr: 1.5, target_atr: 2.0}
 risk: {order_pct: 40.0, max_position_pct: 25.0, max_exposure_pct: 100.0, max_order_notional: 9000.0}

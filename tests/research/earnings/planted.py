@@ -32,7 +32,7 @@ BOOK = pinned(
         "mark_every_min": 360,
         "models": {
             "oracle": {"kind": "vader", "latency_ms": 100},
-            "coin": {"kind": "textblob", "latency_ms": 200},
+            "coin": {"kind": "finance", "latency_ms": 200},
             "copy": {"kind": "trend", "latency_ms": 300},
         },
         "analysts": {"models": ["oracle", "coin", "copy"], "every_min": 1440},
@@ -66,7 +66,7 @@ def market(root: Path, key: str) -> Path:
 
 def planted_run(root: Path, changes: dict[str, Any], flips: list[int] = FLIPS, **settings: Any) -> Finished:
     """Replay the book. The planted voters are gone afterwards, so a replay has only their recorded answers."""
-    voters = {"vader": Planted(MOVES, "0.25"), "textblob": Planted(flips, "0.01"), "trend": Planted(MOVES, "5")}
+    voters = {"vader": Planted(MOVES, "0.25"), "finance": Planted(flips, "0.01"), "trend": Planted(MOVES, "5")}
     book = book_with(BOOK, changes)
     settings = {
         "archive": market(root / "archive", book.instruments[0].id),

@@ -8,10 +8,7 @@ import { alarm, badge, caption, card, caveats, empty, field, name, prose, select
 import { commandLine } from "../parts/jobs.js";
 import { changed, chosenRule } from "./work-draft.js";
 
-const VOTERS = {
-  vader: "mood of texts", textblob: "mood of texts", finance: "financial headlines", letters: "financial headlines",
-  trend: "price trend", coin: "random",
-};
+const VOTERS = { vader: "mood of texts", finance: "financial headlines", trend: "price trend", coin: "random" };
 export const voterLabel = (model) => (Object.hasOwn(VOTERS, model) ? `${model} (${VOTERS[model]})` : model);
 
 /** Return the labels of all settings of a draft, by path. */

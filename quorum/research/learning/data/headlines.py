@@ -15,7 +15,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action
 
 FOLDS = 5
-"""One fold is held out for testing. The voters `finance` and `letters` were trained on the other four."""
+"""One fold is held out for testing. The voter `finance` was trained on the other four."""
 ACTIONS: Mapping[str, Action] = {
     "bullish": "BUY",
     "positive": "BUY",

@@ -1,31 +1,29 @@
-"""Train the voters `finance` and `letters` on the training split of the headlines in `benchmarks/labelled.py`.
+"""Train the voter `finance` on the training split of the headlines in `benchmarks/labelled.py`.
 
 The model is a multinomial logistic regression with an L2 penalty, solved with L-BFGS (Liu and Nocedal 1989) far beyond
 the stored precision of the weights, so that every machine writes the same file. Run it from the repository's root:
-`python -m benchmarks.train_voters finance` (or `letters`); it writes `connectors/voters/finance/weights.tsv` (or
-`letters/weights.bin`).
+`python -m benchmarks.train_finance`; it writes `connectors/voters/finance/weights.tsv`.
 """
 
 from __future__ import annotations
 
 import argparse
 from collections import Counter, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from pathlib import Path
-from struct import pack
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks.labelled import CLASSES, Labelled, headlines, leaning
-from quorum.connectors.voters.finance import features as signs
-from quorum.connectors.voters.finance import model as finance
-from quorum.connectors.voters.letters import model as letters
-from quorum.connectors.voters.linear import BIAS, UNIT, CalibratedVoter, Curve, Feature, Weights, score_by
+from quorum.connectors.voters.finance import model
+from quorum.connectors.voters.finance.features import features
+from quorum.connectors.voters.linear import BIAS, UNIT, Curve, Weights, score_by
 from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
 
+FILE = Path(model.__file__).with_name(model.WEIGHTS)
 LEAST_TEXTS = 3
 """Minimum number of texts with a feature; rarer features are ignored."""
 PENALTY = 4.0
@@ -36,7 +34,7 @@ SLOPE = 1e-6
 MEMORY = 12
 LIMIT = 3000
 HEADER = """\
-#! Learnt by `python -m benchmarks.train_voters finance` from the training split of twitter-financial-news-sentiment
+#! Learnt by `python -m benchmarks.train_finance` from the training split of twitter-financial-news-sentiment
 #! (MIT). A feature, its weight for bullish, and for bearish, each beside neutral, in units of 1/64; see ../linear.py.
 """
 
@@ -44,20 +42,10 @@ Vector = NDArray[np.float64]
 Ints = NDArray[np.int64]
 
 
-class Learner(NamedTuple):
-    """A voter that this program can train."""
-
-    voter: CalibratedVoter
-    features: Callable[[str], Sequence[Feature]]
-    file: Path
-    written: Callable[[Weights], bytes]
-    """Encodes the weights for their file."""
-
-
 class Design(NamedTuple):
     """Sparse feature matrix: text `rows[i]` has feature `columns[i]` with value `values[i]`."""
 
-    names: list[Feature]
+    names: list[str]
     rows: Ints
     columns: Ints
     values: Vector
@@ -67,15 +55,15 @@ class Design(NamedTuple):
     """float64[texts, 3], in the order of `CLASSES`."""
 
 
-def design(learner: Learner, texts: Sequence[Labelled]) -> Design:
+def design(texts: Sequence[Labelled]) -> Design:
     """Return the feature matrix of the texts, without rare features."""
-    found = [learner.features(each.text) for each in texts]
+    found = [features(each.text) for each in texts]
     counts = Counter(feature for each in found for feature in each)
     names = sorted(name for name, count in counts.items() if count >= LEAST_TEXTS)
     number = {name: i for i, name in enumerate(names)}
     entries = [(row, number[name]) for row, each in enumerate(found) for name in each if name in number]
     rows, columns = np.array(entries, np.int64).T
-    scale = np.array([SIGN_SCALE if str(name).startswith("=") else 1.0 for name in names])
+    scale = np.array([SIGN_SCALE if name.startswith("=") else 1.0 for name in names])
     is_label = np.array([[float(each.label == of) for of in CLASSES] for each in texts])
     return Design(names, rows, columns, scale[columns], scale, is_label)
 
@@ -151,9 +139,9 @@ def _direction(slope: Vector, history: Sequence[tuple[Vector, Vector, float]]) -
     return way
 
 
-def trained(learner: Learner, texts: Sequence[Labelled]) -> Weights:
+def trained(texts: Sequence[Labelled]) -> Weights:
     """Train on the texts and return the bullish and bearish weights of each feature, in units of the model."""
-    of = design(learner, texts)
+    of = design(texts)
     x = minimised(objective(of), np.zeros(3 * len(of.names) + 3))
     weights = np.column_stack([x[:-3].reshape(3, -1) * of.scale, x[-3:]]) * UNIT
     sides = np.rint(weights[[0, 2]] - weights[1]).astype(int)
@@ -161,13 +149,13 @@ def trained(learner: Learner, texts: Sequence[Labelled]) -> Weights:
     return {name: (up, down) for name, up, down in zip(names, *sides.tolist(), strict=True) if up or down}
 
 
-def out_of_fold(learner: Learner, texts: Sequence[Labelled]) -> list[float]:
+def out_of_fold(texts: Sequence[Labelled]) -> list[float]:
     """Return the score of each text with weights trained on the other folds."""
     scores: dict[str, float] = {}
     for part in range(FOLDS):
-        weights = trained(learner, [each for each in texts if fold(each.text, 1) != part])
+        weights = trained([each for each in texts if fold(each.text, 1) != part])
         fold_texts = [each.text for each in texts if fold(each.text, 1) == part]
-        scores |= {text: score_by(weights, learner.features(text)) for text in fold_texts}
+        scores |= {text: score_by(weights, features(text)) for text in fold_texts}
     return [scores[each.text] for each in texts]
 
 
@@ -188,48 +176,35 @@ def curve(labels: Sequence[int], scores: Sequence[float], threshold: float, edge
     )
 
 
-def calibrate(learner: Learner, texts: Sequence[Labelled]) -> None:
+def calibrate(texts: Sequence[Labelled]) -> None:
     """Print the measured confidence curves for the voter."""
-    labels, scores = [each.label for each in texts], out_of_fold(learner, texts)
-    least = learner.voter.threshold
+    labels, scores = [each.label for each in texts], out_of_fold(texts)
+    least = model.FINANCE.threshold
     print("held ", curve(labels, scores, least, [least * part / 4 for part in range(5)]))
     print("sided", curve(labels, scores, least, [least + (1 - least) * part / 5 for part in range(6)]))
 
 
 def as_lines(weights: Weights) -> bytes:
-    """Encode the weights of `finance`, one feature per line."""
-    rows = sorted((str(name), *sides) for name, sides in weights.items())
+    """Encode the weights, one feature per line."""
+    rows = sorted((name, *sides) for name, sides in weights.items())
     return (HEADER + "".join(f"{name}\t{up}\t{down}\n" for name, up, down in rows)).encode()
 
 
-def as_table(weights: Weights) -> bytes:
-    """Encode the weights of `letters` by row; rows without a weight are zero."""
-    return b"".join(pack(letters.ROW, *weights.get(row, (0, 0))) for row in (*range(letters.ROWS), BIAS))
-
-
-LEARNERS: Mapping[str, Learner] = {
-    "finance": Learner(finance.FINANCE, signs.features, Path(finance.__file__).with_name(finance.WEIGHTS), as_lines),
-    "letters": Learner(letters.LETTERS, letters.features, Path(letters.__file__).with_name(letters.WEIGHTS), as_table),
-}
-
-
 def main(argv: Sequence[str] | None = None) -> None:
-    """Train a voter and write its file of weights."""
-    parser = argparse.ArgumentParser(description="Train the weights of a voter.")
-    parser.add_argument("voter", choices=LEARNERS)
-    parser.add_argument("--out", type=Path, metavar="FILE", help="file for the weights (default: the voter's own)")
+    """Train the voter and write its file of weights."""
+    parser = argparse.ArgumentParser(description="Train the weights of the voter `finance`.")
+    parser.add_argument("--out", type=Path, default=FILE, help="file for the weights (default: the voter's own)")
     parser.add_argument(
         "--calibrate", action="store_true", help="print the calibration curves instead (takes a minute)"
     )
     arguments = parser.parse_args(argv)
-    learner = LEARNERS[arguments.voter]
     texts = [each for each in headlines() if not is_held_out(each.text)]
     if arguments.calibrate:
-        calibrate(learner, texts)
+        calibrate(texts)
         return
-    weights, path = trained(learner, texts), arguments.out or learner.file
-    path.write_bytes(learner.written(weights))
-    print(f"{len(texts):,} headlines, {len(weights):,} weights, {path.stat().st_size:,} bytes")
+    weights = trained(texts)
+    size = arguments.out.write_bytes(as_lines(weights))
+    print(f"{len(texts):,} headlines, {len(weights):,} weights, {size:,} bytes")
 
 
 if __name__ == "__main__":

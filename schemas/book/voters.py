@@ -42,7 +42,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     host each key may be sent.
     """
 
-    kind: Literal["vader", "trend", "finance", "coin", "python", "agent", "local", "comprehend", Provider]
+    kind: Literal["vader", "finance", "trend", "coin", "python", "agent", "local", "comprehend", Provider]
     """Kind of voter. Four are built in and work offline: `vader` and `finance` score the sentiment of texts, `trend`
     follows moving averages, and `coin` votes at random. `python` and `agent` run your own file, and `local` runs a GGUF
     model on this machine. `openai` is any server with the chat completions API, and `openai-responses` any with the

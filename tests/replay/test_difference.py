@@ -163,19 +163,16 @@ def first_unequal_line(a: Path, b: Path) -> int:
     return min(int(msgspec.json.decode(line)["observed_at"]) for line in one ^ other if b"ClockTicked" not in line)
 
 
-@pytest.mark.parametrize(
-    ("models", "model", "side"), [(["finance", "trend"], "vader", "A"), (["coin", *BTC.asked], "coin", "B")]
-)
-def test_the_other_models_stay_aligned_when_one_comes_or_goes(
-    run: Path, tmp_path: Path, models: list[str], model: str, side: str
-) -> None:
-    compared = what_if(run, tmp_path, models=models)
-    assert first_of(compared) == "QuestionAsked models.0"
-    verdict, vote = compared.consequences
-    assert (verdict.b if side == "A" else verdict.a) is None
-    assert getattr(verdict.a or verdict.b, "model", None) == model
-    assert vote.fields
-    assert compared.equal_events > 2 * Finished.read(run).coverage()["trend"].requests
+def test_the_other_models_stay_aligned_when_one_comes_or_goes(run: Path, tmp_path: Path) -> None:
+    gone = what_if(run, tmp_path / "without", models=["finance", "trend"])
+    come = what_if(tmp_path / "without", tmp_path / "with", models=list(BTC.asked))
+    for compared, side in ((gone, "A"), (come, "B")):
+        assert first_of(compared) == "QuestionAsked models.0"
+        verdict, vote = compared.consequences
+        assert (verdict.b if side == "A" else verdict.a) is None
+        assert getattr(verdict.a or verdict.b, "model", None) == "vader"
+        assert vote.fields
+        assert compared.equal_events > 2 * Finished.read(run).coverage()["trend"].requests
 
 
 def test_the_consequences_lead_from_the_approval_to_the_position(run: Path, tmp_path: Path) -> None:

@@ -85,7 +85,9 @@ def test_the_days_profit_counts_from_the_mark_at_midnight(client: httpx2.Client,
 
 
 def test_a_fill_leads_back_to_the_texts_and_the_bar(client: httpx2.Client, book: str, run: Path) -> None:
-    chain = get(client, book, "why", event=next(RunDir(run).events("journal", OrderFilled)).id)
+    # News also causes questions, so take the first fill whose question a bar caused.
+    chains = (get(client, book, "why", event=fill.id) for fill in RunDir(run).events("journal", OrderFilled))
+    chain = next(each for each in chains if [step["event"]["type"] for step in each["causes"][7:8]] == ["BarClosed"])
     types = [step["event"]["type"] for step in chain["causes"]]
     flow = "OrderFilled OrderRequested TradeApproved TradeProposed ConsensusReached VerdictGiven QuestionAsked"
     assert types[:8] == [*flow.split(), "BarClosed"]

@@ -31,7 +31,7 @@ from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
-SEEDS = range(6)
+SEEDS = range(9)
 DECISIONS = (
     TradeProposed,
     TradeApproved,

@@ -135,7 +135,7 @@ class Gateway(Part):
 
         In a rehearsal, also raises what `ReplayGateway.answer` raises.
         """
-        self._publisher = Publisher(self._kafka)
+        self._publisher = Publisher(self._kafka, self._clock)
         self._reader = Reader(self._kafka, group=GROUP, member=self._worker, reset="earliest")
         self._reader.subscribe([REQUESTS], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
         try:

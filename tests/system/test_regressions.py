@@ -64,6 +64,17 @@ def test_the_venue_executor_books_its_trades_although_its_clock_was_ahead_for_a_
 
 
 @pytest.mark.slow
+def test_verdicts_reach_the_journal_while_the_gateways_clock_is_an_hour_ahead() -> None:
+    book = next(book for seed in count() for book in plan_of(seed).books if book.asked and book.accounts)
+    simulation = Simulation(1, replace(CALM, books=(book,), workers=(*WORKERS, ("gateway",)), duration_s=45))
+    ahead = 3_600 * NS_PER_S
+    simulation.kernel.at(START + 2 * NS_PER_S, lambda _: setattr(process_of(simulation, "gateway"), "skew", ahead))
+    outcome = simulation.run()
+    assert outcome.failure == ""
+    assert outcome.counts["event: VerdictGiven"]
+
+
+@pytest.mark.slow
 def test_a_new_book_gets_what_its_executor_writes_before_the_sequencer_knows_the_book() -> None:
     simulation = Simulation(1, CALM)
     books = simulation.broker.topics["books"][PARTITION]

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from decimal import Decimal
 
-from quorum.agents.common.money import total
+from quorum.agents.common.money import floor_to_step, total
 from quorum.agents.common.order import SIGN
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import KillSwitchPulled, WriteOffRequested
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import (
     EXTERNAL,
@@ -25,11 +26,13 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted
 from quorum.schemas.venue import TradeReport
 from quorum.streams.executor.topics import _find_orphans
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import UNIT, Engine
 from tests.executor.world import PLENTY, World
 
 ZERO = Decimal(0)
 OUTSIDERS = ("web_", "autoclose-")
+DRIFT = Decimal("1.2")
+"""Factor by which a price may exceed the one at which the executor has found a quantity too small to trade."""
 
 
 def is_foreign(engine: Engine, trade: TradeReport) -> bool:
@@ -54,6 +57,19 @@ def owned(world: World, key: str) -> Decimal:
     return held
 
 
+def is_intruded(world: World, key: str) -> bool:
+    """Return whether someone else has traded against the book's position, or the venue has liquidated it."""
+    held = ZERO
+    for trade in world.engine.fills if world.has_outsiders else ():
+        if trade.instrument != key:
+            continue
+        if not is_foreign(world.engine, trade):
+            held += change_of(trade)
+        elif held * SIGN[trade.side] < 0:
+            return True
+    return False
+
+
 def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
     """Return whether stops cover a position up to a size, except what may be watched, or it is being closed."""
     held, market = owned(world, key), world.markets[key]
@@ -61,9 +77,11 @@ def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
     closing = [o for o in world.engine.resting.values() if (o.placement.instrument, o.placement.side) == (key, side)]
     if any(order.placement.order_type == "market" or order.triggered for order in closing):
         return True
-    bare = min(abs(held), up_to) - sum(order.left for order in closing if order.placement.order_type == "stop")
-    if any(o.placement.instrument == key and o.placement.side != side for o in world.engine.resting.values()):
-        bare -= abs(held) / 30  # a tenth of the smallest of three stops, while the entry is filling
+    stops = [order.left for order in closing if order.placement.order_type == "stop"]
+    bare = min(abs(held), up_to) - sum(stops)
+    is_filling = any(o.placement.instrument == key and o.placement.side != side for o in world.engine.resting.values())
+    if is_filling and len(stops) >= 3:  # see "An entry that fills in many parts" in docs/reference/executor.md
+        bare -= abs(held) / 30
     is_too_small = bare / _lots(world, key) < max(market.lot_size, market.min_quantity) and world.has_changed(key)
     return (
         bare < market.lot_size
@@ -89,7 +107,7 @@ def _lots(world: World, key: str) -> int:
 
 def _is_dust(world: World, key: str, quantity: Decimal) -> bool:
     market, price = world.markets[key], world.engine.tape[key][-1].price
-    return (quantity - market.lot_size) * price < 2 * max(market.min_notional, market.min_quantity * price)
+    return (quantity - market.lot_size) * price < DRIFT * max(market.min_notional, market.min_quantity * price)
 
 
 def check_agreement(world: World) -> None:
@@ -97,28 +115,58 @@ def check_agreement(world: World) -> None:
     check_lives(world.orders, world.fills)
     check_placements(world.orders, world.fills, world.engine)
     _check_accounts(world)
-    differences = [found for found in world.written(DifferenceFound) if found.halts]
-    is_taken = any(fill.order.startswith(EXTERNAL) for fill in world.written(OrderFilled))
-    for found in differences:
-        if world.has_outsiders and found.about in ("position", "stop"):
+    _check_halts(world)
+    _check_alerts(world)
+
+
+def _check_halts(world: World) -> None:
+    """Check that the book halts if someone else has closed its position, and otherwise only if a stop cannot work."""
+    halts = [found for found in world.written(DifferenceFound) if found.halts]
+    for found in halts:
+        if found.about in ("position", "stop") and is_intruded(world, found.key):
             continue
+        before = world.fills[: world.fills.index(found)]
+        has_no_stop = _is_below_new_minimum(world, found, before) or _most_failed_stops(world, found.key, before) >= 3
         assert found.about == "stop", f"false halt: {found.text}"
-        is_too_small = "minimum" in found.text and world.has_changed(found.key)
-        assert is_too_small or _most_failed_stops(world) >= 3, f"false halt: {found.text}"
-    is_halted = any(event.rule == "invariant" for event in world.written(BreakerTripped))
+        assert has_no_stop, f"false halt: {found.text}"
+
+    trips = {event.key for event in world.written(BreakerTripped) if event.rule == "invariant"}
+    if any(fill.order.startswith(EXTERNAL) for fill in world.written(OrderFilled)):
+        assert trips, "someone else closed the position, and the book was not halted"
+    if trips and not any(is_intruded(world, key) for key in world.markets):
+        assert halts, f"false halt: {world.written(AlertRaised)[-1].text}"
+
+
+def _check_alerts(world: World) -> None:
+    """Check that there is a critical alert for each halt, and no other unless somebody has interfered."""
+
+    def is_disturbed(event: Event) -> bool:
+        return world.has_changed(event.key, by=event.observed_at) or is_intruded(world, event.key)
+
+    kills = {command.id for command in world.commands if isinstance(command, KillSwitchPulled)}
     orders = world.engine.orders.values() if world.markets[world.key].is_one_sided else ()
     blockers = [f"your open order {each.number} " for each in orders if each.placement.id.startswith("web_")]
     alerts = [
         event.text
         for event in world.written(AlertRaised)
-        if event.severity == "critical" and event.key != "book" and not world.has_changed(event.key)
+        if event.severity == "critical" and event.cause not in kills and not is_disturbed(event)
         if not any(name in event.text for name in blockers)
     ]
-    if is_taken:
-        assert is_halted, "someone else closed the position, and the book was not halted"
-    elif not world.has_outsiders:
-        assert is_halted <= bool(differences), f"false halt: {world.written(AlertRaised)[-1].text}"
-        assert len(alerts) == sum(not world.has_changed(found.key) for found in differences), f"false halt: {alerts}"
+    halts = [found for found in world.written(DifferenceFound) if found.halts and not is_disturbed(found)]
+    assert len(alerts) == len(halts), f"{len(halts)} halts, but the critical alerts are {alerts}"
+
+
+def _is_below_new_minimum(world: World, found: DifferenceFound, before: Sequence[Event]) -> bool:
+    """Return whether the venue had changed its rules, and the position was too small to trade under the strictest."""
+    if not world.has_changed(found.key, by=found.observed_at):
+        return False
+    own = [each for each in before if each.key == found.key]
+    held = total(SIGN[each.side] * each.quantity for each in own if isinstance(each, OrderFilled))
+    held += total(each.quantity for each in own if isinstance(each, PositionAdjusted))
+    market = world.markets[found.key]
+    tradable = floor_to_step(abs(held), market.lot_size)
+    price = next(each.price for each in reversed(world.engine.tape[found.key]) if each.at <= found.observed_at)
+    return not tradable or tradable < market.min_quantity or tradable * price < market.min_notional * DRIFT
 
 
 def check_ownership(world: World) -> None:
@@ -134,15 +182,19 @@ def check_ownership(world: World) -> None:
         assert not is_beyond, f"the book's {request.role} traded what is the owner's"
 
 
-def _most_failed_stops(world: World) -> int:
+def _most_failed_stops(world: World, key: str, before: Sequence[Event]) -> int:
     """Return the largest number of placements for one stop that never rested or that the venue ended."""
     kept = {order.placement.id for order in world.engine.orders.values() if not order.reason}
-    failed = Counter(e.order for e in world.written(PlacementStarted) if e.order_type == "stop" and e.id not in kept)
+    stops = (each for each in before if isinstance(each, PlacementStarted) and each.order_type == "stop")
+    failed = Counter(each.order for each in stops if each.key == key and each.id not in kept)
     return max(failed.values(), default=0)
 
 
-def check_lives(orders: Sequence[Event], fills: Sequence[Event]) -> None:
-    """Check that each order is accepted before it fills, fills no more than its size, and ends once."""
+def check_lives(orders: Sequence[Event], fills: Sequence[Event], restated: Collection[str] = ()) -> None:
+    """Check that each order is accepted before it fills, fills no more than its size, and ends once.
+
+    `restated` are the ids of fills whose order has changed its size in a split.
+    """
     assert len({event.id for event in fills}) == len(fills), "an event id is used twice"
     left = {order.id: order.quantity for order in orders if isinstance(order, OrderRequested)}
     accepted = set()
@@ -154,8 +206,9 @@ def check_lives(orders: Sequence[Event], fills: Sequence[Event]) -> None:
             accepted.add(event.order)
         elif isinstance(event, OrderFilled):
             assert event.order in accepted, f"{event.id} comes before the acceptance"
-            left[event.order] -= event.quantity
-            assert left[event.order] == event.leaves_quantity, f"{event.id} overfills its order"
+            adds_up = left[event.order] - event.quantity == event.leaves_quantity
+            assert adds_up or event.id in restated, f"{event.id} overfills its order"
+            left[event.order] = event.leaves_quantity
         if ends_order(event):
             del left[event.order]
     assert left.keys() <= accepted, "an order was never answered"
@@ -191,7 +244,9 @@ def _check_accounts(world: World) -> None:
     engine, cash = world.engine, world.desk.accounts.cash
     for index, key in enumerate(world.markets):
         assert world.booked(index) == owned(world, key), f"positions differ in {key}"
+    write_offs = {command.instrument for command in world.commands if isinstance(command, WriteOffRequested)}
     for event in world.written(PositionAdjusted):
+        assert event.reason != "write_off" or event.key in write_offs, "nobody asked for a write-off"
         assert event.reason != "dust" or _is_dust(world, event.key, -event.quantity), "more than dust was written off"
     for change in world.written(PositionChanged):
         assert change.reason != "dust" or not change.quantity, "a part of a position was written off"
@@ -206,8 +261,26 @@ def _check_accounts(world: World) -> None:
     assert cash - PLENTY == gained, f"cash differs: {cash - PLENTY}, {gained}"
 
 
+def _check_funding(world: World, key: str) -> None:
+    """Check that the book pays the share of each funding that its own trades have caused."""
+    if is_intruded(world, key) or world.has_changed(key):  # a part of its position may have become somebody else's
+        return
+    engine = world.engine
+    due = ZERO
+    payments = [each for each in engine.payments if each.instrument == key]
+    for payment in payments:
+        trades = [each for each in engine.fills if each.instrument == key and each.at <= payment.at]
+        own = total(change_of(each) for each in trades if not is_foreign(engine, each))
+        if account := total(map(change_of, trades)):
+            due += payment.amount * own / account
+    paid = total(event.amount for event in world.written(FundingPaid) if event.key == key)
+    assert abs(paid - due) <= len(payments) * UNIT, f"funding differs: {paid}, {due}"
+
+
 def _gained_by_own_trades(world: World, rates: dict[str, Decimal]) -> Decimal:
     """Return the book's cash flow in an account that it shares. Its share of funding and of others' trades is taken."""
+    for key in world.markets:
+        _check_funding(world, key)
     gained = -total(event.amount for event in world.written(FundingPaid))
     for trade in (each for each in world.engine.fills if not is_foreign(world.engine, each)):
         notional = SIGN[trade.side] * trade.quantity * trade.price * world.markets[trade.instrument].multiplier

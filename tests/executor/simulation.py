@@ -23,14 +23,22 @@ from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.events.placements import PlacementChanged
+from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Driver, Standby
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import FAULTS, Call, Fault, Faults
-from tests.executor.invariants import OUTSIDERS, check_agreement, check_ownership, is_foreign, is_protected, owned
+from tests.executor.invariants import (
+    OUTSIDERS,
+    check_agreement,
+    check_ownership,
+    is_foreign,
+    is_intruded,
+    is_protected,
+    owned,
+)
 from tests.executor.others import Owner, change_rules
 from tests.executor.world import ACCOUNT, KINDS, MAX_CALLS_AT_ONCE, PLENTY, Clock, KilledError, World, market_of
 from tests.simulation.hostile import random_exits
@@ -152,10 +160,14 @@ class Session:
         self.read_until = dict.fromkeys(self.world.markets, 0)
         """Up to when an executor had time to read an instrument's trades."""
         self.has_partitions, self.standbys = partitions, list[Standby]()
-        self.troubled_at = 0
+        self.troubles = [0]  # times at which a call has failed or no executor ran
         self.bare: dict[str, list[tuple[int, Decimal]]] = {}
         """Times at which a position had a size that its stops have not covered since."""
         self.longest_s = {"calm": 0.0, "recovery": 0.0, "any": 0.0}
+
+    @property
+    def troubled_at(self) -> int:
+        return self.troubles[-1]
 
     def run(self) -> None:
         """Raise AssertionError if an invariant is broken."""
@@ -184,7 +196,8 @@ class Session:
         world.run(80, 10)
         self._write_off_the_rest()
         check_agreement(world)
-        if not self.has_outsiders:
+        self._check_causes_of_halts()
+        if not any(is_intruded(world, key) for key in world.markets):
             check_ownership(world)
             assert not world.working(), "an order never ended"
             resting = (order.placement.id for order in self.engine.resting.values())
@@ -200,6 +213,15 @@ class Session:
         self.counts.update("adds" for approval in world.written(TradeApproved) if approval.adds_to)
         if self.collar_bps:
             self._check_collars(Decimal(self.collar_bps) / 10_000)
+
+    def _check_causes_of_halts(self) -> None:
+        """Check that each halt follows a failure, a change of rules, or somebody else's trade."""
+        world = self.world
+        for found in (each for each in world.written(DifferenceFound) if each.halts):
+            at = found.observed_at
+            has_failed = any(-NS_PER_S < at - each <= RECOVERY_BOUND_S * NS_PER_S for each in self.troubles)
+            is_disturbed = world.has_changed(found.key, by=at) or is_intruded(world, found.key)
+            assert has_failed or is_disturbed, f"false halt: {found.text}"
 
     def _write_off_the_rest(self) -> None:
         """Check that the kill switch has left only what the venue does not let anyone close, and write that off."""
@@ -305,7 +327,7 @@ class Session:
         if self._strikes("kills", 0.01):
             world.driver = None
         if world.driver is None:
-            self.troubled_at = self.clock.now
+            self.troubles.append(self.clock.now)
             if not self.is_stormy or random.random() < 0.5:
                 with suppress(VenueError):
                     world.restart()
@@ -319,8 +341,8 @@ class Session:
         if not self._strikes("lags", 0.5):
             world.journal()
         if self.wire.struck.total() > struck or world.driver is None:
-            self.troubled_at = self.clock.now
-        if self.keeps_stops and not self.has_outsiders:
+            self.troubles.append(self.clock.now)
+        if self.keeps_stops:
             self._check_stops()
         self.clock.advance(1)
 
@@ -361,7 +383,7 @@ class Session:
                 now - max(self.troubled_at, self.closed_at[key] + REOPENING_S * NS_PER_S) > RECOVERY_BOUND_S * NS_PER_S
             ):
                 self.read_until[key] = now - CALM_BOUND_S * NS_PER_S
-            if now - self.closed_at[key] <= REOPENING_S * NS_PER_S:
+            if now - self.closed_at[key] <= REOPENING_S * NS_PER_S or is_intruded(self.world, key):
                 self.bare[key] = []
                 continue
             sizes = [*self.bare.get(key, ()), (now, abs(owned(self.world, key)))]

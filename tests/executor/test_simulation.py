@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import pytest
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import life, markets, protection, reports, trades
 from quorum.agents.executor.messages import ReadMarkets
+from quorum.agents.executor.state import InstrumentState, State
 from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.executor.trades import on_funding
+from quorum.schemas.venue import FundingReport
 from tests.executor.simulation import Session
 from tests.executor.world import Topics
 from tests.tiers import sampled
+
+
+def _book_all_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:
+    inst.shares.clear()
+    on_funding(state, inst, payments)
+
 
 MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "an order ends before its trades add up": lambda p: p.setitem(life.TRANSITIONS, ("sent", "seen_ended"), "ended"),
@@ -24,6 +33,10 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
     "stops are only watched": lambda p: p.setattr(protection, "rest", lambda *_: ()),
     "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
+    "three stops never grow": lambda p: p.setattr(protection, "MIN_GROWTH", 1000),
+    "a stop fails without a failure": lambda p: p.setattr(protection, "MAX_FAILURES", 0),
+    "whole positions are dust": lambda p: p.setattr(protection, "_is_dust", lambda _, quantity: bool(quantity)),
+    "the owner's funding is the book's": lambda p: p.setattr(trades, "on_funding", _book_all_funding),
     "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
     "the rules are read only once": lambda p: p.setattr(
         markets, "task", lambda _: Task(Rank.POLL, ReadMarkets(), NEVER)

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.executor.messages import Request
 from quorum.agents.state.trading import Order
@@ -16,7 +17,7 @@ from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.events.control import ClockTicked, TradeRequested, WriteOffRequested
+from quorum.schemas.events.control import ClockTicked, Command, TradeRequested, WriteOffRequested
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
@@ -98,7 +99,9 @@ class World:
         """Whether others may trade against the book's position, and whether money was paid in or out."""
         self.has_handwritten_orders = False
         """If so, the desk only books the fills. It would close a position that no goal of its own calls for."""
-        self._changed: set[str] = set()
+        self._changed_at: dict[str, int] = {}
+        self.commands: list[Command] = []
+        """What the operator has asked for."""
         self.opening = dict(engine.account.balances)
         self.orders: list[Request] = []
         self.fills: list[Event] = []
@@ -147,7 +150,7 @@ class World:
     def change(self, key: str = "", **rules: Any) -> None:
         """Have the venue change an instrument's rules, delist it, or list it again."""
         key, engine = key or self.key, self.engine
-        self._changed.add(key)
+        self._changed_at.setdefault(key, engine.clock())
         strictest = self.markets[key]
         if rules.get("status") == "delisted":
             engine.delist(key)
@@ -158,8 +161,9 @@ class World:
         raised = (name for name in ("lot_size", "min_quantity", "min_notional") if name in rules)
         self.markets[key] = replace(strictest, **{name: max(rules[name], getattr(strictest, name)) for name in raised})
 
-    def has_changed(self, key: str) -> bool:
-        return key in self._changed
+    def has_changed(self, key: str, by: int = NEVER) -> bool:
+        """Return whether the venue had changed an instrument's rules by a time."""
+        return key in self._changed_at and self._changed_at[key] <= by
 
     def transfer(self, currency: str, amount: Decimal | int) -> None:
         self.has_transfers = True
@@ -178,6 +182,8 @@ class World:
 
     def record(self, event: Event) -> None:
         """Make an event the next entry of the journal."""
+        if isinstance(event, Command):
+            self.commands.append(event)
         decided = step(self.desk, replace(event, seq=self.desk.seq + 1))
         self.decisions += decided
         for approval in all_of(TradeApproved, decided):

@@ -50,6 +50,9 @@ BUGS = {
     ),
     "saves-offset-of-held-input": Bug("sequencer", 4, "streams.journal.inputs", "else x.taken for", "else x.read for"),
     "drops-held-input": Bug("sequencer", 6, "streams.journal.inputs", "[source.taken for", "[source.read for"),
+    "trusts-wall-clock": Bug(
+        "sequencer", 4, "streams.journal.sequencer", "accept(record, now, latest)", "accept(record, time.time_ns())"
+    ),
     "reads-uncommitted": Bug("sequencer", 3, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
     "progress-before-delivery": Bug(
         "desk", 15, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
@@ -60,6 +63,9 @@ BUGS = {
     ),
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+    ),
+    "ignores-overtaken-fill": Bug(
+        "desk", 14, "agents.record", 'fill.occurred_at < holding.market.actions.get("split", 0)', "False"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(

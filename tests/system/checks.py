@@ -24,11 +24,11 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.schemas.events.operations import ExecutorReported, ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.events.verdicts import ModelCallStarted
@@ -63,16 +63,28 @@ from tests.simulation.checker import violations
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import ViolationError
 from tests.system.outside import CALL_USD, Provider
-from tests.system.plan import BTC, MARKET, VENUE, Plan
+from tests.system.plan import BTC, MARKET, VENUE
 
 INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input)
 CURRENT_NS = 5 * NS_PER_S
 """Age of its newest record up to which a journal or an executor counts as running."""
-LIMITS = frozenset(
-    "position limit,exposure limit,max notional,beyond approval,no approval,overfilled,reduce-only,short,may open,"
-    "two entries,unknown order,accounts".split(",")
+ONLY_IN_REPLAYS = frozenset(
+    {
+        # These assume that an order reaches the venue after a fixed latency.
+        "filled after cancel",
+        "filled after expiry",
+        "opened after its stop",
+        "opened in a halt",
+        "open beyond its stop",
+        "survived the kill switch",
+        "unprotected",
+        # This one assumes that prices arrive in order.
+        "rate",
+        # This one knows only the calendar of the hostile markets.
+        "pre-trade",
+    }
 )
-"""Findings of `tests.simulation.checker` that apply here. The others assume that an order's latency is fixed."""
+"""Findings of `tests.simulation.checker` whose premises do not hold here. All others count."""
 Missing = Iterator[tuple[str, str]]
 
 
@@ -101,6 +113,21 @@ class Topics:
     def age(self, message: Message) -> int:
         return self.broker.kernel.now - self.written_at(message)
 
+    def is_misdated(self, message: Message, event: Event) -> bool:
+        """Return whether an input lies in a sequencer's future because a worker has started with a wrong clock.
+
+        Such a worker cannot know of its error. A jump of a running worker's clock justifies nothing.
+        """
+        if message.topic() in FILL_TOPICS:  # a trade counts whatever its date
+            return False
+        at = self.written_at(message)
+        for start in self.broker.kernel.wrong_starts:
+            if start.skew < 0 and "sequencer" in start.roles and start.at + start.skew < at <= start.until:
+                return True
+            if start.skew > 0 and start.at <= at < event.observed_at <= at + start.skew + NS_PER_S:
+                return True
+        return False
+
     def written_at(self, message: Message) -> int:
         partition = self.broker.partition((cast("str", message.topic()), cast("int", message.partition())))
         return partition.written_at[cast("int", message.offset())]
@@ -109,8 +136,9 @@ class Topics:
 class BookChecks:
     """Compares a book's topics with what its journal leads to."""
 
-    def __init__(self, book: Book, topics: Topics, plan: Plan) -> None:
-        self.book, self._topics, self._plan = book, topics, plan
+    def __init__(self, book: Book, topics: Topics) -> None:
+        self.book = book
+        self._topics = topics
         self._running, self._paper = RunningBook(book.name), PaperBook(book.name, is_live=True)
         self._follower = Follower(book.name, load=live(book.code))
         self.entries: list[Event] = []
@@ -163,7 +191,7 @@ class BookChecks:
             yield "stuck", f"no strategy has answered entry {desk.answers.bar_seq} of {self.book.name}"
 
     def inputs(self) -> Missing:
-        """Check that the journal has each input once, unless a refusal is justified."""
+        """Check that the journal has each input once, unless a wrong clock has made it a dead letter."""
         name, places = self.book.name, {identity(entry): entry.seq for entry in self.entries}
         if len(places) < len(self.entries):
             twice = next(entry for entry in self.entries if places[identity(entry)] != entry.seq)
@@ -177,9 +205,9 @@ class BookChecks:
                 if event is None and place not in letters:
                     yield "lost", f"the unreadable record {place} has no dead letter"
                 elif event is not None and (event.book or event.key) in keys and identity(event) not in places:
-                    reason = letters.get(place, "")
-                    if topic not in FILL_TOPICS and "clock jump" in self._plan.faults and "observed_at" in reason:
+                    if place in letters and self._topics.is_misdated(message, event):
                         continue
+                    reason = letters.get(place, "")
                     text = f"{type(event).__name__} at {place} is not in the journal of {name}. {reason}"
                     if read.offsets.get(topic, {}).get(str(message.partition()), 0) > cast("int", message.offset()):
                         raise ViolationError("lost", text)
@@ -190,7 +218,8 @@ class BookChecks:
         for topic, expected in self._derived.items():
             first: dict[str, bytes | None] = {}
             for message, event in self._topics.of(self.book, topic):
-                is_derived = event.seq and not isinstance(event, SoftwareChanged)
+                is_other_roles = isinstance(event, AlertRaised) and not event.seq
+                is_derived = not is_other_roles and not isinstance(event, SoftwareChanged)
                 if is_derived and first.setdefault(event.id, message.value()) != message.value():
                     raise ViolationError("diverged", f"{topic} has two versions of {event.id}")
             yield from _compare(f"{topic} of {self.book.name}", list(first.values()), expected)
@@ -205,16 +234,17 @@ class BookChecks:
         for order in orders.values():
             if isinstance(order, OrderRequested) and order.id not in answered:
                 yield "lost", f"order {order.id} of {self.book.name} has no answer"
-        for split in (each for each in self.log if isinstance(each, ActionApplied) and each.action == "split"):
-            later = {
-                each.order
-                for each in fills
-                if isinstance(each, OrderFilled) and each.key == split.key and each.observed_at >= split.observed_at
-            }
-            restated = {id for id in later if orders[id].seq < split.seq}  # `limits` checks their quantities
-            orders = {id: order for id, order in orders.items() if id not in restated}
-            fills = [each for each in fills if getattr(each, "order", "") not in restated]
-        _holds("diverged", check_lives, list(orders.values()), fills)
+
+        # A split changes the size of the orders that it finds. `limits` checks the quantities of their later fills.
+        splits = [each for each in self.entries if isinstance(each, ActionTaken) and each.action == "split"]
+        restated = {
+            fill.id
+            for split in splits
+            for fill in fills
+            if isinstance(fill, OrderFilled) and fill.key == split.key
+            if orders[fill.order].seq < split.seq and fill.observed_at >= split.observed_at
+        }
+        _holds("diverged", check_lives, list(orders.values()), fills, restated)
 
     def paper(self) -> Missing:
         """Check that the fills are those of a paper account that never failed."""
@@ -246,7 +276,8 @@ class BookChecks:
         if held != engine.position(BTC):
             raise ViolationError("diverged", f"the book holds {held}, and the venue {engine.position(BTC)}")
         stops = [order.left for order in engine.resting.values() if order.placement.order_type == "stop"]
-        if not self.book.has_portfolio and (held - sum(stops)) * engine.quotes[BTC].bid > 2 * MARKET.min_notional:
+        needs_stop = self.book.strategy.stop_atr is not None
+        if needs_stop and (held - sum(stops)) * engine.quotes[BTC].bid > 2 * MARKET.min_notional:
             yield "limit", f"stops at the venue protect {sum(stops)} of {held}"
         entries = {order.id for order in orders if isinstance(order, OrderRequested) and order.role == "entry"}
         placed = {each.id for each in fills if isinstance(each, PlacementStarted) and each.order in entries}
@@ -269,10 +300,8 @@ class BookChecks:
 
     def limits(self) -> None:
         """Check limits and accounts with the checker of replays, which shares no code with the agents."""
-        # After a late tick, the paper exchange may report an exit's fill behind that of the next entry.
-        is_reordered = not self.book.accounts and "bad inputs" in self._plan.faults
         for violation in violations(self.book, self._until_overtaken()):
-            if violation.kind in LIMITS and not (is_reordered and violation.kind == "reduce-only"):
+            if violation.kind not in ONLY_IN_REPLAYS:
                 raise ViolationError("limit", f"{self.book.name}: {violation.kind}: {violation.text}")
 
     def _until_overtaken(self) -> list[Event]:

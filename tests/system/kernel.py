@@ -7,10 +7,10 @@ every choice, so a run repeats exactly.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from greenlet import GreenletExit, greenlet
 
@@ -45,7 +45,17 @@ class Process:
         """Until when it hears nothing from its consumer groups, while all else works."""
         self.skew = 0
         """How far the machine's wall clock is ahead."""
+        self.skewed_until = 0
         self.on_exit: Callable[[], None] = lambda: None
+
+
+class WrongStart(NamedTuple):
+    """A worker has started at `at` on a machine whose clock is `skew` ahead until `until`. Each time is in ns."""
+
+    roles: Sequence[str]
+    skew: int
+    at: int
+    until: int
 
 
 class Task:
@@ -115,6 +125,7 @@ class Kernel:
         """The thread that runs, or ran last."""
         self._doze_s = doze_s
         self.processes: list[Process] = []
+        self.wrong_starts: list[WrongStart] = []
         self._heap: list[tuple[int, int, Callable[[Any], object], Any]] = []
 
     def run(self, work: Callable[[], object]) -> None:

@@ -162,6 +162,7 @@ class Nemesis:
                 kernel.sleep((until - kernel.now) / NS_PER_S)
             case "clock jump":
                 process.skew = jump_s * NS_PER_S
+                process.skewed_until = until
                 kernel.at(until, lambda _: setattr(machine.process, "skew", 0))
             case _:
                 self._scale(machine, until)

@@ -19,7 +19,6 @@ from quorum.schemas.topics import (
     ACCOUNTS,
     BOOKS,
     CALLS,
-    DEAD_LETTERS,
     JOURNAL,
     ORDERS,
     PAPER_FILLS,
@@ -55,11 +54,12 @@ def _check_positions(book: Book, topics: Topics) -> None:
     records = partition.read(0, partition.end())
     previous = dict(zip(map(_offset, records[1:]), map(position_of, records), strict=False))
     before = {identity(entry): previous.get(_offset(message)) for message, entry in topics.of(book, JOURNAL)}
-    refused = {letter.position for _, letter in topics.records[DEAD_LETTERS]}
     for topic in INPUTS:
         for message, event in topics.records[topic]:
             place = f"{topic}/{message.partition()}/{message.offset()}"
-            position = None if place in refused else before.get(identity(event))
+            if event is None or topics.is_misdated(message, event):  # then a later copy may be the journal's
+                continue
+            position = before.get(identity(event))
             if position and position.offsets.get(topic, {}).get(str(message.partition()), 0) > _offset(message):
                 raise ViolationError("unsafe", f"the position of {book.name} passed {place} before it was journaled")
 

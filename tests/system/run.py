@@ -72,7 +72,7 @@ class Simulation:
         self._store = RemoteStore(kernel, errors)
         self._providers = {book.name: Provider(kernel, errors) for book in self.plan.books}
         self._topics = Topics(self.broker)
-        self._books = [BookChecks(book, self._topics, self.plan) for book in self.plan.books]
+        self._books = [BookChecks(book, self._topics) for book in self.plan.books]
         self._settled_s = 0.0
 
     def run(self) -> Outcome:

@@ -32,7 +32,7 @@ from quorum.streams.strategy.app import StrategyAgent
 from quorum.streams.strategy.process import ProcessLostError
 from tests.system.kafka.broker import Broker
 from tests.system.kafka.consumer import Consumer
-from tests.system.kernel import Kernel, Process, Task
+from tests.system.kernel import Kernel, Process, Task, WrongStart
 from tests.system.outside import Errors
 from tests.system.plan import VENUE, Plan
 from tests.system.threads import Event, Time
@@ -72,6 +72,10 @@ class Machine:
         before, self.process = self.process, self._kernel.process(self.name)
         self.process.cut_until, self.process.on_exit = before.cut_until, self._on_exit
         self.process.skew = before.skew if abs(before.skew) <= MAX_SKEW_AT_START_NS else 0
+        self.process.skewed_until = before.skewed_until
+        if self.process.skew:
+            start = WrongStart(self.roles, self.process.skew, self._kernel.now, before.skewed_until)
+            self._kernel.wrong_starts.append(start)
         self._stopping = Event(self._kernel)
         Task(self._kernel, self.process, "main", self._main)
 

@@ -29,4 +29,11 @@ BUGS = {
         "pass",
     ),
     "missed-entry-is-silent": Bug("desk", 75, "agents.goals.missed", "if not desk.began_at or", "if desk.began_at or"),
+    "missed-headlines-are-dropped": Bug(
+        "feed",
+        2,
+        "connectors.feeds.rss",
+        "if id_ not in self._published:",
+        "if id_ not in self._published and published_at > sink.now() - 600 * NS_PER_S:",
+    ),
 }

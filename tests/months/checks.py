@@ -8,8 +8,8 @@ instrument and time.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import accumulate, groupby
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import accumulate, groupby, pairwise
 from typing import NamedTuple
 from unittest.mock import patch
 
@@ -17,11 +17,10 @@ from quorum.agents.goals.missed import MISSED
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import ConsensusReached
-from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import PricePart, QuestionAsked
-from quorum.schemas.topics import JOURNAL, ORDERS, TOPIC_OF
+from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.schemas.venue import TradeReport
 from quorum.storage.rundir import RunDir
 from quorum.streams.embedded.log import EmbeddedLog
@@ -39,7 +38,8 @@ from tests.months.books import (
 )
 from tests.months.markets import Market, utc
 from tests.months.run import SETTLED_NS, Month, Sample
-from tests.months.trouble import Trouble
+from tests.months.trouble import Kind, Trouble
+from tests.months.world import LISTED_NS
 
 PROMPT_NS = 10 * NS_PER_S
 """Longest time from a signal, or the next open, to its fill if nothing is wrong."""
@@ -47,6 +47,11 @@ VOTE_NS = 10 * NS_PER_MIN
 """A vote's deadline. A late question takes the place of one that falls due within it."""
 STOP_SLACK = 0.011
 """A tick, for rounding."""
+DOWNTIMES: tuple[Kind, ...] = ("restart", "kill -9", "suspend")
+OUTAGES: tuple[Kind, ...] = (*DOWNTIMES, "429", "503")
+"""Trouble in which no order reaches the venue."""
+BLOCKING: tuple[Kind, ...] = (*OUTAGES, "late candle", "missing candle")
+"""Trouble in which the book cannot act on a signal."""
 Closes = Mapping[str, Mapping[int, float]]
 """By instrument, and by the bar's end in order."""
 
@@ -125,7 +130,6 @@ class Evidence:
         self.booked = {x.instrument: x.quantity for x in log.events(portfolio, NAME) if isinstance(x, PositionChanged)}
         asked = (each for each in log.events(TOPIC_OF[QuestionAsked], NAME) if isinstance(each, QuestionAsked))
         self.prices_asked = [part.observed_at for each in asked for part in each.prompt if isinstance(part, PricePart)]
-        self.exits = [x for x in log.events(ORDERS, NAME) if isinstance(x, OrderRequested) and x.role == "exit"]
         inputs = list(log.events(JOURNAL, NAME))
         self.headlines = {each.occurred_at: each.observed_at for each in inputs if isinstance(each, NewsPublished)}
         self.bars = {(x.key, x.occurred_at): x for x in inputs if isinstance(x, BarClosed)}
@@ -141,7 +145,7 @@ class Evidence:
         failed = [Finding(0, "", f"failed {name}", evidence=x.err) for name, x in self._results.items() if x.code]
         return sorted([*failed, *(each for name in self.true for each in _Instrument(self, name).findings())])
 
-    def blocking(self, name: str, since: int, until: int) -> Trouble | None:
+    def blocking(self, name: str, since: int, until: int, kinds: Collection[Kind] = BLOCKING) -> Trouble | None:
         """Return the first of some troubles that together have left the book no time to act in a span."""
         first, reached = None, since + PROMPT_NS
         for each in sorted(self.month.troubles):
@@ -150,7 +154,7 @@ class Evidence:
                 end += next(bar.end for bar in self.market.grid if bar.end > each.start) - each.start
             if each.instrument not in ("", name):  # the other instruments wait for it, but not for long
                 end = min(end, each.start + 2 * NS_PER_MIN)
-            if each.start <= reached and since < end and each.kind != "revised candle":
+            if each.start <= reached and since < end and each.kind in kinds:
                 first, reached = first or each, max(reached, self.tradable(end) + PROMPT_NS)
         return first if reached >= until else None
 
@@ -178,6 +182,7 @@ class _Instrument:
         ):
             yield from filter(None, (next(run) for _, run in groupby(found, lambda x: x and (x.what, x.cause))))
         yield from self._bars_are_true()
+        yield from self._missed_headlines_arrive()
         yield from self._voter_is_asked()
         yield from self._entries_are_prompt()
         yield from self._fills_follow_goals()
@@ -239,7 +244,7 @@ class _Instrument:
             return None
         moments = entry.at, *(end for end in self._all.received[self._name] if end > entry.at)
         since = next(at for at in moments if self._stop(entry, at) == due or not sample.stops)
-        trouble = self._all.blocking(self._name, since, sample.at)
+        trouble = self._all.blocking(self._name, since, sample.at, BLOCKING if sample.stops else OUTAGES)
         what = "stop trails late" if sample.stops else "no stop yet"
         return self._blame(sample.at, what, trouble, f"{sample.stops} instead of {due:.2f}")
 
@@ -252,18 +257,7 @@ class _Instrument:
                 placed_at = self._month.world.engine.orders[int(fill.venue_order)].at
                 trouble = self._all.blocking(self._name, goal.since, fill.at)
                 trouble = trouble if trouble and (trouble.instrument or placed_at <= trouble.start) else None
-                if not (trouble or after) and (outage := self._outage_of_exit(placed_at)):
-                    yield self._blame(fill.at, "exit from before the outage", outage, "")
-                else:
-                    yield self._blame(fill.at, "trade on an old goal", trouble, f"{fill.side}, but wants {goal.side}")
-
-    def _outage_of_exit(self, placed_at: int) -> Trouble | None:
-        """Return the outage that has kept an exit from the open for which it was ordered. Exits never expire."""
-        earlier = (x for x in self._all.exits if x.instrument == self._name and x.observed_at <= placed_at)
-        order = max(earlier, key=lambda each: each.seq, default=None)
-        if order is None or not order.place_from or _at(self._goals, order.observed_at).side:
-            return None
-        return self._all.blocking(self._name, order.place_from, placed_at)
+                yield self._blame(fill.at, "trade on an old goal", trouble, f"{fill.side}, but wants {goal.side}")
 
     def _entries_are_prompt(self) -> Iterator[Finding]:
         untils = [*(each.since for each in self._goals[1:]), self._market.end]
@@ -291,30 +285,49 @@ class _Instrument:
     # The book against its backtest
 
     def _bars_are_true(self) -> Iterator[Finding]:
-        for end in (bar.end for bar in self._market.grid if bar.end < self._market.grid[-1].start):
+        for end in (bar.end for bar in self._market.grid[:-1]):
             got = self._all.received[self._name].get(end)
             if got != self._all.true[self._name][end] and not self._spoiled(self._name, end):
                 yield self._broken(end, "wrong bar", f"its close is {got}")
 
+    def _missed_headlines_arrive(self) -> Iterator[Finding]:
+        """Require that the book reads the headlines of a downtime afterwards, if the wire still lists them."""
+        downtimes = [each for each in self._month.troubles if each.kind in DOWNTIMES]
+        for each in self._market.headlines:
+            if any(x.start <= each.at < x.end for x in downtimes):
+                until = self._all.headlines.get(each.at, min(each.at + LISTED_NS, self._market.end))
+                if not self._all.blocking(self._name, each.at, until, DOWNTIMES):
+                    yield self._broken(each.at, "headline not caught up", repr(each.title))
+
     def _voter_is_asked(self) -> Iterator[Finding]:
-        """A question that falls into a downtime is asked afterwards. Only trouble at the venue leaves it no price."""
-        at_venue = [each for each in self._month.troubles if each.kind in ("429", "503")]
-        for bar in self._market.grid[2:] if self._month.book == "news" else ():
-            if not any(bar.start - PROMPT_NS <= at < bar.end - PROMPT_NS for at in self._all.prices_asked):
-                later = (x for x in at_venue if bar.start < x.end + NS_PER_MIN)
-                fitting = (x for x in later if self._all.blocking(self._name, bar.start, x.start) and x.start < bar.end)
-                trouble = self._all.blocking(self._name, bar.start, bar.end - VOTE_NS) or next(fitting, None)
-                for at in (at for at in self._all.prices_asked if PROMPT_NS < bar.start - at < VOTE_NS):
-                    trouble = trouble or self._all.blocking(self._name, at, at)
-                yield self._blame(bar.start, "no vote at a fresh price", trouble, "")
+        """Require a vote on each bar's close, unless trouble lasts until the next vote is less than a deadline away."""
+        if self._month.book != "news":
+            return
+        for before, bar in pairwise(self._market.grid[1:]):
+            if self._has_voted_on(bar.start - PROMPT_NS, bar.end - PROMPT_NS):
+                continue
+            trouble = self._all.blocking(self._name, bar.start, bar.end - VOTE_NS)
+
+            # A vote that trouble has put off until just before this one takes its place.
+            if not trouble and self._has_voted_on(bar.start - VOTE_NS, bar.start):
+                trouble = self._all.blocking(self._name, before.start, bar.start - VOTE_NS)
+            yield self._blame(bar.start, "no vote at a fresh price", trouble, "")
+
+    def _has_voted_on(self, since: int, until: int) -> bool:
+        """Return whether a question has shown the voter a price from a span."""
+        return any(since <= at < until for at in self._all.prices_asked)
 
     def _spoiled(self, name: str, end: int) -> Trouble | None:
         """Return the trouble for which the book never got a candle, or got its first version."""
         bar = self._all.bars.get((name, end))
         own = (each for each in self._month.troubles if (each.instrument, each.start) == (name, end))
-        if bar:
-            return next((x for x in own if x.kind == "revised candle" and bar.observed_at < x.end), None)
-        return next((each for each in own if each.kind == "missing candle"), None)
+        if not bar:
+            return next((each for each in own if each.kind == "missing candle"), None)
+
+        # The first version closes at its open.
+        if bar.close != next(each.open for each in self._market.bars[name] if each.end == end):
+            return None
+        return next((x for x in own if x.kind == "revised candle" and bar.observed_at < x.end), None)
 
     def _side_is_backtests(self, sample: Sample, end: int) -> Finding | None:
         changes = (x for x in reversed(self._all.backtest) if x.instrument == self._name and x.observed_at <= end)
@@ -360,7 +373,7 @@ class _Instrument:
         if trouble := self._all.blocking(self._name, asked, asked):
             return self._blame(at, "other side: vote not on time", trouble, "")
         what, seen = "other side: other headlines", self._all.headlines
-        off = [each for each in self._month.troubles if each.kind in ("restart", "kill -9", "suspend")]
+        off = [each for each in self._month.troubles if each.kind in DOWNTIMES]
         for each in self._market.headlines:
             got = seen.get(each.at, self._market.end)
             if got > each.at and any(0 <= asked - time < NEWS_WINDOW_NS for time in (each.at, got)):

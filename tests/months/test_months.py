@@ -22,9 +22,12 @@ from tests.cli.commands import quorum
 from tests.months.books import CASH
 from tests.months.bugs import BUGS
 from tests.months.markets import IS_REAL
+from tests.months.run import DAYS
 
 pytestmark = pytest.mark.slow
 WEEK = 7
+OLD_VOTE_SEED = 7 if IS_REAL else 9
+"""The month among the first ten that shows a known fault. `test_a_known_fault` checks all else in it."""
 needs_real_data = pytest.mark.skipif(not IS_REAL, reason="no real data (QUORUM_DATA); other months use INVENTED prices")
 
 
@@ -40,16 +43,44 @@ def test_without_trouble_nothing_differs(machine: Executor, seed: int) -> None:
     assert (result.findings, result.fills > 1) == ([], True)
 
 
-@pytest.mark.parametrize("seed", [11, 65, *(bug.seed for bug in BUGS.values())])
+@pytest.mark.parametrize("seed", sorted({11, 65, *(bug.seed for bug in BUGS.values())}))
 def test_every_difference_of_a_week_has_a_cause(machine: Executor, seed: int) -> None:
     result = machine.submit(trade, seed, WEEK).result()
     assert (result.unexplained, result.fills > 0) == ([], True)
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [seed for seed in range(10) if seed != OLD_VOTE_SEED])
 def test_every_difference_of_a_month_has_a_cause(machine: Executor, seed: int) -> None:
     assert machine.submit(trade, seed).result().unexplained == []
+
+
+SELLS_TOO_LATE = pytest.mark.xfail(
+    reason="a sale that missed its open goes out at the restart, although the missed candles call for the position",
+    raises=AssertionError,
+    strict=True,
+)
+VOTES_ON_AN_OLD_PRICE = pytest.mark.xfail(
+    reason="a vote that falls due while the venue is down is held on the old price, and not again afterwards",
+    raises=AssertionError,
+    strict=True,
+)
+
+
+@pytest.mark.parametrize(
+    ("seed", "days", "symptom"),
+    [
+        pytest.param(138, WEEK, "trade on an old goal", marks=[SELLS_TOO_LATE, needs_real_data]),
+        pytest.param(
+            OLD_VOTE_SEED, DAYS, "no vote at a fresh price", marks=[VOTES_ON_AN_OLD_PRICE, pytest.mark.nightly]
+        ),
+    ],
+)
+def test_a_known_fault(machine: Executor, seed: int, days: int, symptom: str) -> None:
+    unexplained = machine.submit(trade, seed, days).result().unexplained
+    if others := [str(each) for each in unexplained if each.what != symptom]:
+        pytest.fail(f"these are not the known fault: {others}")
+    assert unexplained == []
 
 
 @needs_real_data
@@ -62,6 +93,7 @@ def test_every_difference_of_a_month_has_a_cause(machine: Executor, seed: int) -
         ("rotation-stays-cut", "wrong size"),
         ("strategy-ignores-a-split", "goal not reached"),
         ("missed-entry-is-silent", "no alert"),
+        ("missed-headlines-are-dropped", "headline not caught up"),
     ],
 )
 def test_a_planted_fault_is_found(machine: Executor, bug: str, symptom: str) -> None:

@@ -79,13 +79,30 @@ def in_log(witness: Witness, book: str, acknowledged: Sequence[str]) -> list[str
     found += [f"order {id} was not answered" for id in orders.keys() - answered]
     found += [f"order {id} was answered, but is not on its topic" for id in answered - orders.keys()]
     filled = _totals((x["order"], x["quantity"]) for x in answers if x["type"] == "OrderFilled")
-    dropped = {x["order"] for x in answers if x["type"] not in {"OrderAccepted", "OrderFilled"}}
+    dropped = _rightly_dropped(witness, book)
     for id, order in orders.items():
         left = Decimal(order["quantity"]) - filled[id]
         if left < 0 or (left and order["order_type"] == "market" and id not in dropped):
             found.append(f"order {id} for {order['quantity']} has fills of {filled[id]}")
     found += [f"the executor reports: {each['text']}" for each in witness.of(book, "fills", "DifferenceFound")]
     return [f"{book}: {each}" for each in found]
+
+
+def _rightly_dropped(witness: Witness, book: str) -> set[str]:
+    """Return the orders that have ended unfilled and were entries, were canceled by the desk, or had nothing to close.
+
+    An entry is an offer that may lapse. The executor's reason for dropping any other order does not count.
+    """
+    entries = {id for id, order in witness.orders(book).items() if order["role"] == "entry"}
+    canceled = {each["order"] for each in witness.of(book, "orders", "CancelRequested")}
+    held = Decimal(0)
+    dropped = set()
+    for answer in witness.of(book, "fills", *ANSWERS, "PositionAdjusted"):
+        if answer["type"] in {"OrderFilled", "PositionAdjusted"}:
+            held += Decimal(answer["quantity"]) * (-1 if answer.get("side") == "sell" else 1)
+        elif answer["type"] != "OrderAccepted" and (not held or answer["order"] in entries | canceled):
+            dropped.add(answer["order"])
+    return dropped
 
 
 def at_venue(witness: Witness, book: str, venue: Engine) -> list[str]:

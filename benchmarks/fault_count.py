@@ -11,13 +11,12 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.topics import DEAD_LETTERS, FILL_TOPICS, JOURNAL, TARGETS, TOPICS
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.schemas.topics import FILL_TOPICS, JOURNAL, TARGETS, TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, unpack
 
-ANSWERED_AGAIN = frozenset({"verdicts", DEAD_LETTERS})
-"""A model asked again may answer differently; the journal keeps the first answer. Dead letters carry their own time."""
 EXECUTOR = "executor/"
 """Key prefix of the executor's own states, which contain its current read position."""
 
@@ -30,9 +29,9 @@ def journal_of(kafka: Kafka, book: Book) -> list[Event]:
 
 
 def records_of(kafka: Kafka, book: Book) -> Iterator[tuple[str, Event, bytes]]:
-    """Yield a book's events from every topic except the journal and those in `ANSWERED_AGAIN`."""
+    """Yield a book's events from every topic except the journal."""
     for topic in TOPICS:
-        if topic.name == JOURNAL or topic.name in ANSWERED_AGAIN:
+        if topic.name == JOURNAL:
             continue
         only = topic.name in BY_BOOK or topic.name in FILL_TOPICS
         for partition in [partition_of(book.name)] if only else range(topic.partitions):
@@ -47,12 +46,18 @@ def differing(records: Sequence[tuple[str, Event, bytes]]) -> list[str]:
     """Return one sentence for each event id that occurs on a topic with two different contents.
 
     A strategy's worker sends an answer again until it is in the journal. Only `observed_at`, the time of sending, may
-    change then.
+    change then. A voter that is asked again may miss its deadline, but those of these runs never change their vote.
     """
     first: dict[tuple[str, str], bytes] = {}
     found = []
     for topic, event, value in records:
-        content = encode(replace(event, observed_at=0)) if topic == TARGETS else value
+        if isinstance(event, VerdictFailed):
+            continue
+        content = value
+        if topic == TARGETS:
+            content = encode(replace(event, observed_at=0))
+        elif isinstance(event, VerdictGiven):
+            content = f"{event.action} {event.confidence}".encode()
         if first.setdefault((topic, event.id), content) != content:
             found.append(f"{topic}: {type(event).__name__} {event.id} has two versions with different contents")
     return found

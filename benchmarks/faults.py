@@ -258,12 +258,14 @@ class Run:
         """Compare the book's log with the events sent, and with a replay of its journal."""
         records = list(records_of(kafka, self.book))
         processed = max((event.seq for topic, event, _ in records if topic == PROGRESS), default=0)
-        entries = [entry for entry in journal_of(kafka, self.book) if entry.seq <= processed]
-        times = Counter(entry.id for entry in entries)
-        answers = Counter(entry.order for entry in entries if isinstance(entry, OrderAccepted | OrderRejected))
+        journal = journal_of(kafka, self.book)
+        entries = [entry for entry in journal if entry.seq <= processed]
+        done = {entry.id for entry in entries}
+        times = Counter(entry.id for entry in journal)
+        answers = Counter(entry.order for entry in journal if isinstance(entry, OrderAccepted | OrderRejected))
         answered = {entry.order for entry in entries if isinstance(entry, OrderAnswer)}
         orders = {event.id for topic, event, _ in records if topic == ORDERS and isinstance(event, OrderRequested)}
-        lost = [f"{event.id} was not journaled and processed" for event in self.sent if event.id not in times]
+        lost = [f"{event.id} was not journaled and processed" for event in self.sent if event.id not in done]
         lost += [f"order {order} was not answered" for order in sorted(orders - answered)]
         doubled = [f"{each} is in the journal {count} times" for each, count in times.items() if count > 1]
         doubled += [f"order {order} was answered {count} times" for order, count in answers.items() if count > 1]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from decimal import Decimal
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -15,7 +16,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import TargetsStated
-from quorum.schemas.topics import TARGETS
+from quorum.schemas.events.verdicts import Action, VerdictGiven
+from quorum.schemas.topics import TARGETS, VERDICTS
 from quorum.storage.book.files import load_book
 
 pytestmark = pytest.mark.nightly
@@ -92,6 +94,16 @@ def test_an_answer_that_is_sent_again_may_differ_only_in_its_time_of_sending() -
 
     assert differing([sent(T0, saw=1), sent(T0 + 1, saw=1)]) == []
     assert len(differing([sent(T0, saw=1), sent(T0 + 1, saw=2)])) == 1
+
+
+def test_a_voter_that_is_asked_again_may_not_change_its_vote() -> None:
+    def given(at: int, action: Action) -> tuple[str, Event, bytes]:
+        about: dict[str, Any] = {"id": "v", "key": KEY, "question": "q", "instrument": KEY, "model": "vader"}
+        event = VerdictGiven(**about, occurred_at=at, observed_at=at, action=action, confidence=0.5)
+        return VERDICTS, event, encode(event)
+
+    assert differing([given(T0, "BUY"), given(T0 + 1, "BUY")]) == []
+    assert len(differing([given(T0, "BUY"), given(T0 + 1, "SELL")])) == 1
 
 
 def test_a_disturbed_producer_duplicates_and_reorders_but_loses_nothing() -> None:

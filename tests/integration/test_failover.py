@@ -23,7 +23,10 @@ def test_nothing_is_lost_or_doubled_when_the_journals_leader_dies(three_brokers:
         run.await_trades()
         assert run.complaints() == []
 
-    # The checks do notice a lost quote and a doubled fill.
+    # The checks do notice an exit that the executor drops, a lost quote and a doubled fill.
+    sale = next(each for each in run.witness.of("real", "fills", "OrderFilled") if each["side"] == "sell")
+    sale["type"] = "OrderRejected"
+    assert any(f"order {sale['order']} for" in each for each in in_log(run.witness, "real", []))
     assert "real: lost is in the journal 0 times" in in_log(run.witness, "real", ["lost"])
     fill = run.witness.of("real", "journal", "OrderFilled")[0]
     run.witness.events["real", "journal"].append(fill)

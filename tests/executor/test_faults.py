@@ -213,6 +213,7 @@ def test_trading_goes_on_after_the_venue_has_turned_requests_away(rig: Rig, worl
 
 
 def test_a_liquidation_or_a_close_by_hand_is_booked_as_external(rig: Rig, world: World) -> None:
+    world.has_outsiders = True
     buy(world)
     if rig.market.kind == "spot":
         for order in rig.engine.open_orders():

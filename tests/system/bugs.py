@@ -64,9 +64,6 @@ BUGS = {
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
     ),
-    "ignores-overtaken-fill": Bug(
-        "desk", 14, "agents.record", 'fill.occurred_at < holding.market.actions.get("split", 0)', "False"
-    ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(
         "strategy",

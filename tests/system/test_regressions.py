@@ -23,9 +23,10 @@ from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
+from tests.system.bugs import Bug, planted
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import FOREVER_S, START, Kernel, Process
-from tests.system.plan import BTC, plan_of
+from tests.system.plan import BTC, STOCK, plan_of
 from tests.system.run import Simulation
 from tests.system.seams import simulated
 from tests.system.threads import Event
@@ -87,6 +88,18 @@ def test_a_new_book_gets_what_its_executor_writes_before_the_sequencer_knows_the
     books.readers[PauseAtFirstRecord()] = None
     assert simulation.run().failure == ""
     assert simulation.broker.topics["fills"][PARTITION].written_at[0] < books.written_at[0] + 5 * NS_PER_S
+
+
+@pytest.mark.slow
+def test_the_checks_notice_a_book_that_trades_on_after_a_split_has_overtaken_its_fill() -> None:
+    """Few seeds of the usual plans have such a fill, so this book has a stock and a slow exchange, and no faults."""
+    books = (book for seed in count() for book in plan_of(seed).books if not book.asked and not book.calendars)
+    book = next(book for book in books if book.instruments[0].id == STOCK and book.venue.latency_ms > 1_000)
+    plan = replace(CALM, books=(book,), workers=(("sequencer", "desk", "strategy", "executor"),))
+    bug = Bug("desk", 0, "agents.record", 'fill.occurred_at < holding.market.actions.get("split", 0)', "False")
+    with planted("no halt", {"no halt": bug}):
+        failures = (Simulation(seed, plan).run().failure for seed in range(50))
+        assert "old shares" in next(filter(None, failures), "")
 
 
 def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplog: pytest.LogCaptureFixture) -> None:

@@ -6,6 +6,8 @@ PY := .venv/bin/python
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(CORES)
 PYTEST = $(PY) -m pytest -q -p no:schemathesis $(if $(filter-out 0,$(WORKERS)),-n $(WORKERS) --dist loadfile --no-loadscope-reorder)
+TIER = QUORUM_TIER=$${QUORUM_TIER:-standard}
+SLOWEST = --durations=25
 
 # Container images often set this. Every process would then compile the libraries that it imports again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -47,19 +49,19 @@ test: .venv/.ready ## Run the quick tests; WORKERS=0 runs them in one process
 
 .PHONY: test-standard
 test-standard: .venv/.ready #: Run the other tests that need no server
-	@QUORUM_TIER=standard $(PYTEST)
+	@$(TIER) $(PYTEST) $(SLOWEST) --servers=without
 
-# More processes than cores, because many of these tests wait for servers.
-test-slow nightly: WORKERS = $(shell expr $(CORES) + 2)
+# More processes than cores, because these tests often wait.
+.PHONY: test-servers
+test-servers: WORKERS = $(shell expr $(CORES) + 2)
+test-servers: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL and S3
+	@$(TIER) $(PYTEST) $(SLOWEST) --servers=only -p tests.kafka
 
-.PHONY: test-slow
-test-slow: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL and S3
-	@QUORUM_TIER=slow $(PYTEST) -p tests.kafka
-
+# One part at a time, and on after a failure, so that one run shows every failure.
 .PHONY: nightly
-nightly: export QUORUM_TIER = nightly
-nightly: lint docs crosscheck sdks versions local-model #: Run everything at full size, with long simulations and fuzzing
-	@$(PYTEST) -p tests.kafka
+nightly: .venv/.ready #: Run everything at full size, with long simulations and fuzzing
+	@QUORUM_TIER=nightly $(MAKE) --no-print-directory --jobs=1 --keep-going \
+	    lint docs crosscheck sdks versions local-model test-standard test-servers
 
 .PHONY: lint
 lint: .venv/.ready ## Check style, format, layers and types
@@ -93,7 +95,7 @@ simulate: .venv/.ready #: Simulate the whole live system with faults, for SEEDS 
 
 .PHONY: crosscheck
 crosscheck: .venv-crosscheck/.ready #: Check the accounting and the indicators against independent implementations
-	@QUORUM_TIER=$${QUORUM_TIER:-slow} .venv-crosscheck/bin/python -m pytest -q tests/crosscheck
+	@$(TIER) .venv-crosscheck/bin/python -m pytest -q $(SLOWEST) tests/crosscheck
 
 .PHONY: local-model
 local-model: .venv-local/.ready #: Test a real language model as a voter, also behind llama-server and Ollama (270 MB)

@@ -142,10 +142,7 @@ def s3_server(request: pytest.FixtureRequest) -> str:
 
 def on_servers(*names: str) -> pytest.MarkDecorator:
     """Return the mark that runs a test on these S3 servers; by default on moto and on SeaweedFS."""
-    servers = {"moto": [], "seaweedfs": [pytest.mark.slow]}
-    return pytest.mark.parametrize(
-        "s3_server", [pytest.param(name, marks=servers[name]) for name in names or servers], indirect=True
-    )
+    return pytest.mark.parametrize("s3_server", names or ("moto", "seaweedfs"), indirect=True)
 
 
 @pytest.fixture(scope="session")

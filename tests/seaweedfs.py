@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from tests.patience import PATIENCE_S, wait_for
+from tests.timeouts import RUN
 
 NO_SEAWEEDFS = "no SeaweedFS: `weed` is not on the PATH"
 SERVICES = yaml.safe_load((Path(__file__).parents[1] / "docker-compose.yml").read_text("utf-8"))["services"]
@@ -39,8 +40,9 @@ def running_seaweedfs(folder: Path) -> Iterator[str]:
         *(f"-{name}={value}" for name, value in (local | room).items()),
     ]  # the last wins
     url = f"http://127.0.0.1:{ports['s3.port']}"
+    environment = store["environment"] | {RUN: os.environ.get(RUN, "")}
     with (folder / "weed.log").open("wb") as log:
-        server = subprocess.Popen(command, cwd=folder, env=store["environment"], stdout=log, stderr=log)
+        server = subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
 
     def answers() -> bool:
         assert server.poll() is None, (folder / "weed.log").read_text()

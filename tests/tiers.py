@@ -1,9 +1,13 @@
-"""The four tiers of tests, as a pytest plugin. QUORUM_TIER selects one; without it, every test that is named runs.
+"""Selects the tests of a run, as a pytest plugin. Without a tier or `--servers`, every test that is named runs.
 
-- `quick` is `make test`: the tests without a mark in the files that `quick.txt` chooses.
-- `standard` has all other tests without a mark. `.ci/run` adds this tier and the next.
-- `slow` has the tests marked `slow`, because they need a server, another process or many seconds.
-- `nightly` is `make nightly`: all of these at full size, and the tests marked `nightly`.
+QUORUM_TIER says how much is tested:
+
+- `quick` is `make test`: the tests without a mark or a server in the files that `quick.txt` chooses.
+- `standard` has all other tests that are not marked `nightly`. `.ci/run` runs both tiers.
+- `nightly` is `make nightly`: every test, at full size.
+
+`--servers=without` and `--servers=only` divide a tier, so that tests which wait for Kafka, Chromium, PostgreSQL or
+SeaweedFS do not compete with tests which compute. A test's folder and fixtures decide where it belongs.
 """
 
 from __future__ import annotations
@@ -20,9 +24,17 @@ T = TypeVar("T")
 
 TIER = os.environ.get("QUORUM_TIER", "")
 TESTS = Path(__file__).parent
-SLOW_FOLDERS = {TESTS / name for name in ("benchmarks", "browser", "crosscheck", "fuzz", "integration")}
-"""All their tests are slow, so the tiers before that do not even import them."""
-WITHOUT_SERVERS = ("quick", "standard")
+SERVER_FOLDERS = {TESTS / "browser", TESTS / "integration"}
+"""All their tests count as using a server."""
+SERVER_FIXTURES = {"_jdk", "browser", "kafka", "running_cluster", "seaweedfs"}
+MIXED_FILES = {
+    TESTS / "cli" / "test_bucket.py",
+    TESTS / "cli" / "test_sql.py",
+    TESTS / "connectors" / "test_store.py",
+    TESTS / "tutorials" / "test_tutorials.py",
+}
+"""The other files with tests that use a server. A run with servers imports no more, and one without checks the list."""
+LONGEST_FILES = {TESTS / "test_front_page.py", TESTS / "tutorials" / "test_tutorials.py"}
 QUICK_PATTERNS = [line for line in (TESTS / "quick.txt").read_text("utf-8").splitlines() if line and line[0] != "#"]
 QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern)}
 
@@ -62,35 +74,67 @@ def _covering(rows: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
     return sorted(chosen)
 
 
+def uses_server(item: pytest.Item) -> bool:
+    """Return whether a test is in a folder of server tests, or has a server as a fixture or as a parameter."""
+    if SERVER_FOLDERS.intersection(item.path.parents):
+        return True
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    is_on_seaweedfs = any(isinstance(value, str) and value == "seaweedfs" for value in parameters)
+    return is_on_seaweedfs or not SERVER_FIXTURES.isdisjoint(getattr(item, "fixturenames", ()))
+
+
 def tier_of(item: pytest.Item) -> str:
+    """Return the first tier that has a test."""
     if item.get_closest_marker("nightly"):
         return "nightly"
-    if item.get_closest_marker("slow") or SLOW_FOLDERS.intersection(item.path.parents):
-        return "slow"
-    return "quick" if item.path in QUICK_FILES else "standard"
+    if item.path not in QUICK_FILES or item.get_closest_marker("slow") or uses_server(item):
+        return "standard"
+    return "quick"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--servers", choices=("only", "without"), help="run only the tests that use a server, or the others"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if TIER not in ("", "quick", "standard", "slow", "nightly"):
-        raise pytest.UsageError(f"QUORUM_TIER={TIER}: choose quick, standard, slow or nightly")
+    if TIER not in ("", "quick", "standard", "nightly"):
+        raise pytest.UsageError(f"QUORUM_TIER={TIER}: choose quick, standard or nightly")
     for pattern in QUICK_PATTERNS:
         if not any(TESTS.glob(pattern)):
             raise pytest.UsageError(f"tests/quick.txt: {pattern} matches no file; correct or remove that line")
-    config.addinivalue_line("markers", "slow: needs a server, another process or many seconds")
+    config.addinivalue_line("markers", "slow: needs another process or many seconds, so `make test` leaves it out")
     config.addinivalue_line("markers", "nightly: runs only in `make nightly`")
 
 
-def pytest_ignore_collect(collection_path: Path) -> bool | None:
-    if TIER == "quick" and collection_path.match("test_*.py") and collection_path not in QUICK_FILES:
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leave out the files that have no test for this run, because importing all of them takes long."""
+    if not collection_path.match("test_*.py"):
+        return None
+    if TIER == "quick" and collection_path not in QUICK_FILES:
         return True
-    return True if TIER in WITHOUT_SERVERS and collection_path in SLOW_FOLDERS else None
+    has_only_servers = not SERVER_FOLDERS.isdisjoint(collection_path.parents)
+    if config.option.servers == "without" and has_only_servers:
+        return True
+    if config.option.servers == "only" and not has_only_servers and collection_path not in MIXED_FILES:
+        return True
+    return None
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keep the tier's tests. Start with the longest, and mix files that wait for Kafka with files that compute."""
-    if TIER in ("quick", "standard", "slow"):
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Keep the tests of this run, and start with the longest files, so that the processes finish together."""
+    if TIER in ("quick", "standard"):
         items[:] = [item for item in items if tier_of(item) == TIER]
-    files = list(dict.fromkeys(item.path for item in items))
-    waiting = [path for path in files if path.parent.name == "integration"]
-    places = {path: n for n, path in enumerate(files)} | {path: 3 * n for n, path in enumerate(waiting)}
-    items.sort(key=lambda item: (item.path.stem != "test_front_page", places[item.path], item.path))
+    if config.option.servers == "only":
+        items[:] = filter(uses_server, items)
+    if config.option.servers == "without":
+        items[:] = [item for item in items if not (item.path in MIXED_FILES and uses_server(item))]
+    items.sort(key=lambda item: item.path not in LONGEST_FILES)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest) -> None:
+    """Fail a test that starts a server in a run without servers. The run with servers would never find it."""
+    if request.config.option.servers == "without" and fixturedef.argname in SERVER_FIXTURES:
+        pytest.fail(f"`{fixturedef.argname}` is a server; add this test's file to MIXED_FILES in tests/tiers.py")

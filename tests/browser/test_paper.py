@@ -27,7 +27,6 @@ from tests.embedded.rig import BOOK, Rig, running
 from tests.embedded.test_paper import arguments, await_entries, entries
 from tests.patience import wait_for
 
-pytestmark = pytest.mark.slow
 COINS = "BTC/USDT@testvenue", "ETH/USDT@testvenue"
 LIMITS = {"max_order_notional": 100, "max_position_notional": 100, "max_orders_per_day": 20, "max_daily_loss": 10}
 

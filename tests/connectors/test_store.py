@@ -26,9 +26,7 @@ from tests.tiers import sized
 DATA = bytes(range(256)) * 400
 
 
-@pytest.fixture(
-    params=["folder", "simulated", *(pytest.param(name, marks=pytest.mark.slow) for name in ("bucket", "seaweedfs"))]
-)
+@pytest.fixture(params=["folder", "simulated", pytest.param("bucket", marks=pytest.mark.slow), "seaweedfs"])
 def store(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
     if request.param == "seaweedfs":
         return open_store(new_lake(request.getfixturevalue("seaweedfs"), monkeypatch, tmp_path))

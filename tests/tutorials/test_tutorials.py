@@ -43,7 +43,6 @@ def test_paper_trading(user: User) -> None:
         reader.follow()
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("_jdk")
 def test_kafka_with_a_producer_and_an_executor(user: User) -> None:
     with tutorials.kafka(user) as reader:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping, Sequence
+from inspect import getfile
 from itertools import combinations, product
 from pathlib import Path
 from typing import Any, TypeVar
@@ -25,8 +26,7 @@ T = TypeVar("T")
 TIER = os.environ.get("QUORUM_TIER", "")
 TESTS = Path(__file__).parent
 SERVER_FOLDERS = {TESTS / "browser", TESTS / "integration"}
-"""All their tests count as using a server."""
-SERVER_FIXTURES = {"_jdk", "browser", "kafka", "running_cluster", "seaweedfs"}
+"""All their tests count as using a server, and so does any test that imports one of their fixtures."""
 MIXED_FILES = {
     TESTS / "cli" / "test_bucket.py",
     TESTS / "cli" / "test_sql.py",
@@ -74,13 +74,18 @@ def _covering(rows: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
     return sorted(chosen)
 
 
+def is_server(fixture: pytest.FixtureDef[object]) -> bool:
+    """Return whether a fixture provides a server."""
+    return fixture.argname == "seaweedfs" or not SERVER_FOLDERS.isdisjoint(Path(getfile(fixture.func)).parents)
+
+
 def uses_server(item: pytest.Item) -> bool:
     """Return whether a test is in a folder of server tests, or has a server as a fixture or as a parameter."""
-    if SERVER_FOLDERS.intersection(item.path.parents):
+    if item.path not in MIXED_FILES or not isinstance(item, pytest.Function):
+        return not SERVER_FOLDERS.isdisjoint(item.path.parents)
+    if hasattr(item, "callspec") and "seaweedfs" in item.callspec.params.values():
         return True
-    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
-    is_on_seaweedfs = any(isinstance(value, str) and value == "seaweedfs" for value in parameters)
-    return is_on_seaweedfs or not SERVER_FIXTURES.isdisjoint(getattr(item, "fixturenames", ()))
+    return any(is_server(fixtures[-1]) for fixtures in item._fixtureinfo.name2fixturedefs.values())
 
 
 def tier_of(item: pytest.Item) -> str:
@@ -129,12 +134,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.option.servers == "only":
         items[:] = filter(uses_server, items)
     if config.option.servers == "without":
-        items[:] = [item for item in items if not (item.path in MIXED_FILES and uses_server(item))]
+        items[:] = [item for item in items if not uses_server(item)]
     items.sort(key=lambda item: item.path not in LONGEST_FILES)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest) -> None:
     """Fail a test that starts a server in a run without servers. The run with servers would never find it."""
-    if request.config.option.servers == "without" and fixturedef.argname in SERVER_FIXTURES:
+    if request.config.option.servers == "without" and is_server(fixturedef):
         pytest.fail(f"`{fixturedef.argname}` is a server; add this test's file to MIXED_FILES in tests/tiers.py")

@@ -5,14 +5,14 @@ from __future__ import annotations
 import gc
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable
+from functools import cache
+from typing import TypeVar
+
+T = TypeVar("T")
 
 PATIENCE_S = 300.0
 """Longest wait, in seconds. Healthy tests need a fraction of it, even on a busy machine."""
-FIRST_USE_S = 60.0
-"""CPU seconds allowed for importing libraries."""
 
 
 def is_reached(is_done: Callable[[], bool], timeout_s: float = PATIENCE_S) -> bool:
@@ -30,25 +30,33 @@ def wait_for(is_done: Callable[[], bool]) -> None:
     assert is_reached(is_done), f"not within {PATIENCE_S:g} s"
 
 
-@dataclass
-class CpuLimit:
-    """CPU time that a block may use. The block may change it."""
+def cpu_limit(references: float, work: Callable[[], T]) -> T:
+    """Return the result of `work`; fail if it takes more processor time than so many runs of a reference job.
 
-    seconds: float
-
-
-@contextmanager
-def cpu_limit(seconds: float, what: str = "it") -> Iterator[CpuLimit]:
-    """Fail if the block uses more CPU time.
-
-    Garbage collection and imports do not count: their cost depends on which tests ran before.
+    The reference is measured in this process, so a slower machine gets more time. Work that imports a module is done
+    again, and only that run counts: whether it imports depends on which tests ran before.
     """
-    limit, modules, began = CpuLimit(seconds), len(sys.modules), time.process_time()
+    modules = len(sys.modules)
+    result, used_s = _measured(work)
+    if len(sys.modules) > modules:
+        result, used_s = _measured(work)
+    used = used_s / _reference_s()
+    assert used < references, f"it took as long as {used:.0f} reference jobs, and may take as long as {references:g}"
+    return result
+
+
+@cache
+def _reference_s() -> float:
+    """Return the processor time of the reference job, which is about a tenth of a second on a server of today."""
+    _, used_s = _measured(lambda: sum(len(str(n)) for n in range(2_000_000)))
+    return used_s
+
+
+def _measured(work: Callable[[], T]) -> tuple[T, float]:
+    """Return the result of `work` and its processor time, without garbage collection, which earlier tests make slow."""
     gc.disable()
     try:
-        yield limit
-        used_s = time.process_time() - began
+        began = time.process_time()
+        return work(), time.process_time() - began
     finally:
         gc.enable()
-    is_first_use = len(sys.modules) > modules
-    assert used_s < limit.seconds + (FIRST_USE_S if is_first_use else 0), f"{what} took {used_s:.1f} CPU seconds"

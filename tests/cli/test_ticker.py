@@ -32,7 +32,7 @@ from tests.cli.tickers import NEW, sources
 from tests.connectors.backfill.fetching import unthrottled
 from tests.connectors.sources.services import KEYS, Article, Report, Services
 from tests.embedded.test_paper import await_entries, paper
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, wait_for
 
 RUN = Path("runs/nvda")
 
@@ -192,9 +192,13 @@ def test_a_chart_reader_that_only_sells_gets_that_caveat_alone(model: Scripted) 
 @pytest.mark.usefixtures("services")
 @pytest.mark.parametrize(("status", "calls"), [(401, 1), (402, 1), (403, 20)])
 def test_others_are_not_paid_while_a_model_only_fails(model: Scripted, status: int, calls: int) -> None:
+    def answer_after_the_first_failure() -> None:
+        wait_for(lambda: bool(failing.requests))
+        time.sleep(0.2)
+
     with scripted() as failing:
         failing.status, failing.before_reply = status, lambda: time.sleep(0.02)
-        model.before_reply = lambda: time.sleep(0.2)
+        model.before_reply = answer_after_the_first_failure
         succeed(*NEW, *voter(model, "openai:gpt-4o"), *voter(failing))
         done = quorum("replay", "nvda.yaml", "--yes", "--from", "2024-02-01")
     assert (done.code, len(failing.requests), f"HTTP {status}" in done.err) == (1, calls, True)

@@ -72,10 +72,14 @@ def test_reads_supported_yaml(text: str, value: object) -> None:
     ids=range(25),
 )
 def test_rejects_unsafe_and_ambiguous_yaml_quickly(text: str, message: str) -> None:
-    with cpu_limit(0.5), pytest.raises(InvalidFileError, match=message) as refused:
-        parse_yaml(text)
-    assert str(refused.value).isprintable()
-    assert len(str(refused.value)) < 200
+    def reject() -> str:
+        with pytest.raises(InvalidFileError, match=message) as refused:
+            parse_yaml(text)
+        return str(refused.value)
+
+    reason = cpu_limit(5, reject)
+    assert reason.isprintable()
+    assert len(reason) < 200
 
 
 @pytest.mark.parametrize(

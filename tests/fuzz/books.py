@@ -38,7 +38,9 @@ from tests.simulation.checker import violations
 from tests.simulation.harness import run
 from tests.simulation.hostile import MODELS, Scenario, scenario_of
 
-LONGEST_S, LONGEST_REPLAY_S = 2.0, 20.0
+MAX_WORK = 20
+"""Processor time for loading a file, in the reference jobs of `cpu_limit`."""
+MAX_REPLAY_WORK = 200
 MAX_BYTES = 1_000_000_000
 CANARY = "wJalrXUtnFEMI-what-no-file-may-have"
 SECRETS = (
@@ -193,25 +195,27 @@ def outcome(case: Case, folder: Path, market: int | None = None) -> str:
     Raises AssertionError if an invariant is broken, and any exception that the program does not catch.
     """
     peak_before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    path = folder / "file"
-    path.write_bytes(case.data)
-    with cpu_limit(LONGEST_S) as limit:
-        try:
-            if case.kind == "feeds":
-                for name, feed in load_feeds(path).items():
-                    if isinstance(feed, XFeed | NewsApiFeed | RssFeed):
-                        _require_no_secret(open_feed(name, feed), feed)
-                result = "opened"
-            else:
-                result = _book(case, path, market)
-        except QuorumError as error:
-            if error.exit_code != QuorumError.exit_code or CANARY in str(error):
-                raise AssertionError(f"exit code {error.exit_code}: {error}") from None
-            result = "refused"
-        if result == "replayed":
-            limit.seconds = LONGEST_REPLAY_S
+    result = cpu_limit(MAX_WORK, lambda: _open(case, folder, None))
+    if result == "loaded" and market is not None:
+        result = cpu_limit(MAX_REPLAY_WORK, lambda: _open(case, folder, market))
     assert (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - peak_before) * 1_024 < MAX_BYTES
     return result
+
+
+def _open(case: Case, folder: Path, market: int | None) -> str:
+    path = folder / "file"
+    path.write_bytes(case.data)
+    try:
+        if case.kind != "feeds":
+            return _book(case, path, market)
+        for name, feed in load_feeds(path).items():
+            if isinstance(feed, XFeed | NewsApiFeed | RssFeed):
+                _require_no_secret(open_feed(name, feed), feed)
+        return "opened"
+    except QuorumError as error:
+        if error.exit_code != QuorumError.exit_code or CANARY in str(error):
+            raise AssertionError(f"exit code {error.exit_code}: {error}") from None
+        return "refused"
 
 
 def _require_no_secret(feed: object, settings: Any) -> None:

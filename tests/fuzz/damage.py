@@ -15,7 +15,8 @@ from typing import Any, TypeVar
 
 from tests.patience import cpu_limit
 
-LONGEST_S = 2.0
+MAX_WORK = 20
+"""Processor time of a case, in the reference jobs of `cpu_limit`."""
 MAX_BYTES = 1_000_000_000
 ODD: tuple[Any, ...] = (
     None, True, False, 0, -1, 1, 2**63, -(2**63), 10**40, 0.5, 1e308, "", "0", "-1", "NaN", "Infinity", "1e999", "\x00",
@@ -145,7 +146,6 @@ def search(cases: Callable[[int, int], Iterator[Case]], outcome: Callable[[Case,
 def tried(outcome: Callable[[Case, Path], str], case: Case, folder: Path) -> str:
     """Return the outcome of a case. Raises AssertionError if it took too much time or memory."""
     peak_before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    with cpu_limit(LONGEST_S):
-        result = outcome(case, folder)
+    result = cpu_limit(MAX_WORK, lambda: outcome(case, folder))
     assert (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - peak_before) * 1_024 < MAX_BYTES
     return result

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from functools import partial
 
 import pytest
 from jsonschema import Draft202012Validator
@@ -19,7 +20,8 @@ from tests.tiers import sized
 __all__ = ["keys"]
 
 FORM = Draft202012Validator(ANSWER_SCHEMA)
-LONGEST_S = 1.0
+MAX_WORK = 10
+"""Processor time of a case, in the reference jobs of `cpu_limit`."""
 SHOWN_CHARS = 10
 """Number of consecutive characters of a key that identify it."""
 
@@ -27,8 +29,10 @@ SHOWN_CHARS = 10
 def test_a_model_reply_gives_a_valid_vote_or_a_known_error(monkeypatch: pytest.MonkeyPatch) -> None:
     services, seen = Services(monkeypatch), Counter[type]()
     for number, case in enumerate(cases(seed=1, count=sized(400, nightly=2_000))):
-        with cpu_limit(LONGEST_S, f"case {number}"):
-            result = outcome(services, case)
+        try:
+            result = cpu_limit(MAX_WORK, partial(outcome, services, case))
+        except Exception as error:
+            raise AssertionError(f"case {number}") from error
         seen[type(result)] += 1
         if isinstance(result, Opinion):
             continue

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 
 from tests.fuzz.topics import Cluster, cases
 from tests.patience import cpu_limit
 from tests.tiers import sized
 
-LONGEST_S = 1.0
+MAX_WORK = 10
+"""Processor time of a case, in the reference jobs of `cpu_limit`."""
 LIFE = 400
 """Number of records before a new book starts."""
 
@@ -19,8 +21,7 @@ def test_no_record_on_an_input_topic_stops_a_book() -> None:
         if number % LIFE == 0 or cluster.host.running.is_retired:
             cluster = Cluster()
         try:
-            with cpu_limit(LONGEST_S):
-                seen[cluster.play(case)] += 1
+            seen[cpu_limit(MAX_WORK, partial(cluster.play, case))] += 1
         except Exception as error:
             raise AssertionError(f"case {number}: {case}") from error
     assert min(seen[what] for what in ("refused", "taken", "unread")) > sized(5, nightly=40), seen

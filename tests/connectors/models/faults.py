@@ -95,7 +95,7 @@ FAULTS: tuple[Fault, ...] = (
     Fault("silence", _always(lambda _: Response(silent=True)), "timeout", 1, "worst", 0.8),
     Fault(
         "the answer drips",
-        _always(lambda wire: Response(wire.votes(GOOD).body, drip_s=0.05)),
+        _always(lambda wire: Response(wire.votes(GOOD).body + b" " * 100_000, drip_s=0.05)),  # for over an hour
         "timeout",
         1,
         "worst",

@@ -109,7 +109,7 @@ class _Handler(socketserver.StreamRequestHandler):
         if response.closed:
             return
         if response.silent:
-            self.server.over.wait(60)
+            self.server.over.wait()
             return
         head = [f"HTTP/1.1 {response.status} Said", f"Content-Length: {len(response.body)}", "Connection: close"]
         head += [f"{name}: {value}" for name, value in response.headers.items()]

@@ -149,16 +149,16 @@ def test_does_not_retry_if_retry_after_exceeds_the_time_limit() -> None:
 @pytest.mark.slow
 def test_a_hanging_call_times_out_and_is_charged_at_the_worst_case() -> None:
     over = threading.Event()
+    ended = threading.Event()
 
     def hang() -> Reply:
         over.wait(PATIENCE_S)
+        ended.set()
         return GOOD_REPLY
 
-    begun = time.monotonic()
     answer, desk, _ = ask(hang, within_s=0.8)
-    took_s = time.monotonic() - begun
+    assert not ended.is_set(), "the client has waited for the call"
     over.set()
-    assert took_s < PATIENCE_S
     assert failed(answer).reason == "timeout"
     assert answer.cost_usd == desk.starts[0].worst_cost_usd
 

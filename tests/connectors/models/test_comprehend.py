@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path
@@ -94,15 +93,14 @@ def test_an_error_or_incomplete_answer_fails_without_a_retry(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "response", [Response(silent=True), Response(b"{}" * 1000, drip_s=0.1)], ids=["silent", "dripping"]
+    "response", [Response(silent=True), Response(b"{}" * 100_000, drip_s=0.1)], ids=["silent", "dripping"]
 )
 def test_a_slow_answer_times_out(server: Server, response: Response) -> None:
+    """The server would take hours, so a client that waits for it runs into the timeout of the test."""
     server.plays([response])
-    begun = time.monotonic()
     with pytest.raises(CallError, match="no whole answer within") as caught:
         Comprehend().scores(["one"], 0.5)
     assert caught.value.outcome == "timeout"
-    assert time.monotonic() - begun < 60.0  # the server would take a minute or more
     wait_for(lambda: bool(server.requests))  # a late request would reach the next test
 
 

@@ -44,11 +44,9 @@ def test_each_provider_fault_yields_its_documented_event_and_cost(wire: Wire, fa
     elsewhere = {} if server.script else {"endpoint": "http://127.0.0.1:9"}
     desk = Desk(settings_of(wire, server, max_reply_tokens=1024, **elsewhere))
 
-    begun = time.monotonic()
     answer = desk.ask(fault.within_s)
 
     if any(response.silent or response.drip_s for response in server.script):
-        assert time.monotonic() - begun < 20, "the client has waited for the server"
         wait_for(lambda: bool(server.requests))  # an abandoned call may send its request late
     verdict = answered(question(), answer, 100)
     check(verdict)

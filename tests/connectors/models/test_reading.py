@@ -101,5 +101,8 @@ def test_a_planted_answer_does_not_silence_the_model_s_own() -> None:
 
 @pytest.mark.parametrize("piece", ['{"a":', '{"', "<think>", "</think>", "<a:", 'action"'])
 def test_a_hostile_reply_is_rejected_quickly(piece: str) -> None:
-    with cpu_limit(5), pytest.raises(AnswerError):
-        read(piece * (199_000 // len(piece)))
+    def reject() -> None:
+        with pytest.raises(AnswerError):
+            read(piece * (199_000 // len(piece)))
+
+    cpu_limit(50, reject)

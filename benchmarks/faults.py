@@ -293,7 +293,7 @@ class Run:
 
 def write_book(path: Path, n: int) -> Book:
     """Write a book with its own instrument and texts."""
-    write_live_book(path, f"book{n}", (f"C{n}/USD@synthetic",))
+    write_live_book(path, f"book{n}", (f"C{n}/USD@synthetic",), max_order_delay_s=600)  # outlasts each outage
     settings = yaml.safe_load(path.read_text("utf-8"))
     settings["text"]["keys"] = [f"C{n}"]
     # The book changes sides every few bars, sets a deadline of one second, and no vote prevents its trades.

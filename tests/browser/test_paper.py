@@ -17,7 +17,7 @@ from playwright.sync_api import Locator, Page, Route, expect
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.events.execution import OrderAccepted, OrderFilled
+from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFilled
 from quorum.schemas.events.market import QuoteTicked
 from tests.agents.builders import BTC, make_book
 from tests.api.serving import serving
@@ -41,19 +41,31 @@ def ask_to_close(page: Page, instrument: str) -> Locator:
     return page.get_by_role("dialog")
 
 
+def try_to_buy(instrument: str) -> bool:
+    """Ask for a long position, and return whether it was filled. A book that is behind opens none."""
+
+    def count(kind: type[OrderFilled | OrderExpired]) -> int:
+        return sum(each.key == instrument for each in entries("live", kind))
+
+    fills = count(OrderFilled)
+    expiries = count(OrderExpired)
+    stop = 0.7 * next(each.bid for each in entries("live", QuoteTicked) if each.key == instrument)
+    if quorum("control", "trade", "live", instrument, "long", "--stop", str(stop), "--wait", "300").code:
+        return False
+    wait_for(lambda: count(OrderFilled) > fills or count(OrderExpired) > expiries)
+    return count(OrderFilled) > fills
+
+
 def test_one_position_of_quorum_paper_is_closed_once(tab: Page, tmp_path: Path, complaints: list[str]) -> None:
     complaints.append("net::ERR")
     example = yaml.safe_load((EXAMPLES / "live.yaml").read_text())
     settings = {key: example[key] for key in ("name", "currency", "instruments", "features")}
-    risk = {"manual_trades": True, "order_pct": 10, "max_order_delay_s": 600}
-    settings |= {"strategy": {"rule": "external"}, "risk": risk}
+    settings |= {"strategy": {"rule": "external"}, "risk": {"manual_trades": True, "order_pct": 10}}
     (file := tmp_path / "live.yaml").write_text(yaml.safe_dump(settings))
 
     def buy(instrument: str) -> None:
         wait_for(lambda: any(each.key == instrument for each in entries("live", QuoteTicked)))
-        stop = 0.7 * next(each.bid for each in entries("live", QuoteTicked) if each.key == instrument)
-        result = quorum("control", "trade", "live", instrument, "long", "--stop", str(stop), "--wait", "300")
-        assert result.code == 0, result
+        wait_for(lambda: try_to_buy(instrument))
         expect(position(tab, instrument)).to_contain_text("LONG")
 
     def lose_answer(route: Route) -> None:

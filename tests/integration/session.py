@@ -24,11 +24,12 @@ from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
-from quorum.schemas.events.execution import OrderAnswer, OrderRequested
+from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderExpired, OrderRejected, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import FILL_TOPICS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
 from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
@@ -55,10 +56,10 @@ def write_live_book(
     path: Path,
     name: str,
     instruments: Sequence[str] = ("BTC/USD@synthetic",),
-    max_order_delay_s: int = 600,
+    max_order_delay_s: int = 10,
     deadline_s: int = 5,
 ) -> Book:
-    """Write and load a book that acts within seconds. By default its orders tolerate the delays of a busy machine."""
+    """Write and load a book that acts within seconds."""
     book = {
         "name": name,
         "instruments": [{"id": each} for each in instruments],
@@ -95,6 +96,18 @@ def sample_events(book: Book, market_events: int) -> Iterator[Event]:
         market_events -= type(event) in MARKET_EVENTS
         if not market_events:
             return
+
+
+def wrongly_answered(run: Path) -> list[str]:
+    """Return a run's orders that were not accepted or rejected exactly once. An entry may expire unsent instead."""
+    log = RunDir(run)
+    answers = Counter(each.order for kind in (OrderAccepted, OrderRejected) for each in log.events("journal", kind))
+    unsent = {each.order for each in log.events("journal", OrderExpired)} - answers.keys()
+    return [
+        order.id
+        for order in log.events("orders", OrderRequested)
+        if answers[order.id] != 1 and not (order.role == "entry" and order.id in unsent)
+    ]
 
 
 def settings_of(kafka: Kafka) -> dict[str, str]:

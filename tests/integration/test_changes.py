@@ -87,7 +87,7 @@ def test_editing_a_running_book_keeps_its_positions(kafka: Kafka, tmp_path: Path
         settings = yaml.safe_load(path.read_text(encoding="utf-8"))
         settings["instruments"].reverse()
         settings["instruments"].append({"id": "SOL/USD@synthetic"})
-        settings["risk"] |= {"order_pct": 5.0, "max_order_delay_s": 10}
+        settings["risk"] |= {"order_pct": 5.0}
         path.write_text(yaml.safe_dump(settings), encoding="utf-8")
         apply = ("books", "apply", str(path), "--reason", "smaller positions")
         assert quorum(session, *apply).returncode == 2, "nobody is there to be asked"

@@ -30,7 +30,6 @@ currency: USD
 instruments: [{{id: {BTC}}}]
 analysts: {{models: []}}
 strategy: {{rule: external, mode: advisory}}
-risk: {{max_order_delay_s: 600}}
 """
 AVRO = b"\0\0\0\0\7\x06BTC"
 

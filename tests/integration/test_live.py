@@ -6,7 +6,6 @@ import random
 import time
 from pathlib import Path
 
-import pytest
 import yaml
 from msgspec.structs import replace
 
@@ -23,7 +22,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.connectors.models.own import BUY
 from tests.integration.feeding import published
-from tests.integration.session import Session, sample_events, write_live_book
+from tests.integration.session import Session, sample_events, write_live_book, wrongly_answered
 
 ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
 
@@ -34,9 +33,8 @@ def command(kind: type[BookPaused | BookResumed], book: str) -> BookPaused | Boo
     return kind(id=name, key=book, book=book, occurred_at=now, observed_at=now, operator="test")
 
 
-@pytest.mark.parametrize("seed", [1])
-def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tmp_path: Path, seed: int) -> None:
-    victims = random.Random(seed).sample(ROLES, len(ROLES))
+def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tmp_path: Path) -> None:
+    victims = random.Random(1).sample(ROLES, len(ROLES))
     book = write_live_book(tmp_path / "alpha.yaml", "alpha", deadline_s=600)
     first_is_down = replace(
         kafka, bootstrap=f"127.0.0.1:1, {kafka.bootstrap}", replicas=1
@@ -68,7 +66,7 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
     types = session.count_types(tmp_path / "run")
     assert types["BarClosed"] == 900, "no input is lost, none doubled"
     assert types["OrderRequested"] > 5
-    assert types["OrderAccepted"] + types["OrderRejected"] == types["OrderRequested"]
+    assert wrongly_answered(tmp_path / "run") == []
     assert types["VerdictGiven"] > 0
     assert types["BookPaused"] == types["BookResumed"] == 1
 

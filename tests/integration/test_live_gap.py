@@ -24,7 +24,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.cli.commands import quorum
 from tests.integration.session import Session
-from tests.integration.venues import NO_BACKLOG
+from tests.integration.venues import JOURNAL_TIME
 from tests.replay.archives import BTC, Row, archive, trade
 from tests.research.gap.planted import command
 
@@ -35,11 +35,11 @@ name: btc
 instruments: [{{id: {BTC}}}]
 features: {{bar_s: 1, ema_fast: 2, ema_slow: 3}}
 strategy: {{mode: advisory}}
-risk: {{order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0, max_order_delay_s: 600}}
+risk: {{order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0}}
 venue: {{latency_ms: 5, taker_bps: 2, slippage_bps: 1}}
 """
 WORSE_VENUE = f"""
-{NO_BACKLOG}
+{JOURNAL_TIME}
 from msgspec.structs import replace
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.streams.paper import account

@@ -23,7 +23,7 @@ from tests.agents.builders import BTC, TRADING_RULES, at, bar
 from tests.agents.scene import all_of
 from tests.cli.commands import quorum
 from tests.integration.session import Session
-from tests.integration.venues import NO_BACKLOG
+from tests.integration.venues import JOURNAL_TIME
 
 pytestmark = pytest.mark.nightly
 
@@ -35,7 +35,6 @@ BOOK = pinned(
         "strategy": {"rule": "ema_cross", "stop_atr": 5},
         "exits": {"trail_atr": 5},
         "risk": {
-            "max_order_delay_s": 600,
             "max_price_age_s": 3600,
             "collar_last_bps": 200,
             "max_net_exposure_pct": 8,
@@ -60,7 +59,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     path.write_text(yaml.safe_dump(BOOK))
     book = load_book(path)
     minutes = count((time.time_ns() - at(0)) // NS_PER_MIN + 60)  # exits ignore a bar that ended before the entry
-    prelude = f"{NO_BACKLOG}; from quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
+    prelude = f"{JOURNAL_TIME}\nfrom quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]
         for role in ("sequencer", "strategy", "executor"):

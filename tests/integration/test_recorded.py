@@ -131,7 +131,7 @@ DEFAULTS: dict[str, Any] = {
     "analysts": {"models": list(OFFLINE), "every_min": 1, "news_cooldown_s": 2, "deadline_s": 4},
     "consensus": {"agree": 3},
     "strategy": {"mode": "advisory", "stop_atr": 3.0, "target_atr": 6.0, "bias_ttl_min": 1},
-    "risk": {"order_pct": 10.0, "max_order_delay_s": 600},
+    "risk": {"order_pct": 10.0},
     "venue": {"latency_ms": 5, "max_volume_pct": None},
     "mark_every_min": 1,
 }
@@ -146,7 +146,7 @@ BOOKS: dict[str, dict[str, Any]] = {
         "instruments": [{"id": BTC}, {"id": ETH, "lot_size": "0.001"}],
         "features": {"ema_fast": 120, "ema_slow": 480},
         "text": {"keys": [BTC]},
-        "risk": {"order_pct": 10.0, "max_order_delay_s": 600, "confirm_above_notional": 2_000.0},
+        "risk": {"order_pct": 10.0, "confirm_above_notional": 2_000.0},
         "breakers": {"flash_move_pct": 1.0, "cooldown_min": 60},
         "venue": {"latency_ms": 5, "max_volume_pct": 10.0},
     },

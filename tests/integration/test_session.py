@@ -29,6 +29,7 @@ from tests.cli.commands import quorum
 from tests.conftest import on_servers
 from tests.integration.lakes import archiving, behind
 from tests.integration.session import Session, sample_events, write_live_book
+from tests.integration.venues import NO_BACKLOG
 
 BARS = 400
 TOO_EARLY = 2, 3
@@ -102,13 +103,7 @@ currency: USD
 cash: 100000
 instruments: [{id: S/USD@x, lot_size: 0.0001, tick_size: 0.01}]
 strategy: {rule: none}
-risk:
-  order_pct: 5
-  manual_trades: true
-  max_position_pct: 25
-  max_exposure_pct: 50
-  max_orders_per_day: 9
-  max_order_delay_s: 600
+risk: {order_pct: 5, manual_trades: true, max_position_pct: 25, max_exposure_pct: 50, max_orders_per_day: 9}
 breakers:
   {max_drawdown_pct: 20, max_daily_loss_pct: 2, flash_move_pct: 5, max_losing_streak: 8, max_rejected_orders_pct: 25}
 accounts:
@@ -130,7 +125,7 @@ def test_a_bucket_gives_back_the_one_real_fill_without_a_broker(
     monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
     (path := tmp_path / "own.yaml").write_text(OWN)
     book, store = load_book(path), open_store(s3_lake)
-    with closing(Session(kafka, tmp_path)) as session, archiving(kafka, store, every_s=2.0):
+    with closing(Session(kafka, tmp_path, NO_BACKLOG)) as session, archiving(kafka, store, every_s=2.0):
 
         def tick() -> None:
             session.send_unchanged(TradeTicked(**stamp(), price=100.0, size=0.1))

@@ -35,7 +35,7 @@ BOOK = """
 name: alpha
 instruments: [{id: BTC/USD@synthetic}]
 strategy: {rule: mine.py}
-risk: {order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0, max_order_delay_s: 600}
+risk: {order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0}
 venue: {max_volume_pct: null}
 """
 RULE = """

@@ -18,7 +18,7 @@ from quorum.runtime.crashes import CRASHED
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.integration.session import Session, sample_events, write_live_book
+from tests.integration.session import Session, sample_events, write_live_book, wrongly_answered
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
@@ -58,7 +58,8 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
         audit(tmp_path / book.name)
         types = session.count_types(tmp_path / book.name)
         assert sum(types[kind] for kind in ("BarClosed", "TweetPosted", "NewsPublished")) == sent
-        assert types["OrderAccepted"] + types["OrderRejected"] == types["OrderRequested"] > 0
+        assert types["OrderRequested"] > 0
+        assert wrongly_answered(tmp_path / book.name) == []
 
 
 def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) -> None:
@@ -90,4 +91,4 @@ def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) ->
     audit(tmp_path / "run")
     types = session.count_types(tmp_path / "run")
     assert types["BarClosed"] == 300
-    assert types["OrderAccepted"] + types["OrderRejected"] == types["OrderRequested"]
+    assert wrongly_answered(tmp_path / "run") == []

@@ -36,6 +36,7 @@ from quorum.streams.ops.status import BookStatus, status_of
 from tests.connectors.receivers import HttpReceiver, running
 from tests.integration.feeding import published
 from tests.integration.session import Session
+from tests.integration.venues import JOURNAL_TIME
 from tests.patience import PATIENCE_S, wait_for
 
 KEY = "S/USD@x"
@@ -43,7 +44,7 @@ BOOK = {
     "name": "s",
     "instruments": [{"id": KEY, "lot_size": 0.0001, "tick_size": 0.01}],
     "strategy": {"rule": "none"},
-    "risk": {"order_pct": 5, "manual_trades": True, "max_order_delay_s": 600},
+    "risk": {"order_pct": 5, "manual_trades": True},
 }
 
 
@@ -89,7 +90,7 @@ class Live(Session):
         self.books, self._port = [self.folder / "s.yaml"], free_port()
         self.books[0].write_text(yaml.safe_dump(BOOK))
         arguments = str(self.books[0]), "--yes", "--worker=a", "--processes=1", f"--port={self._port}"
-        self.worker = self.spawn("live", *arguments, *options)
+        self.worker = self.spawn("live", *arguments, *options, prelude=JOURNAL_TIME)
         self.wait_for_clocks(load_book(self.books[0]))
 
     def status(self) -> BookStatus:

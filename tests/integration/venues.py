@@ -34,8 +34,13 @@ from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.session import Session
 from tests.streams.accounts import KEYS, REAL_BOOK
 
-NO_BACKLOG = "from quorum.streams.journal import sequencer; sequencer.BEHIND_NS *= 1000"
+NO_BACKLOG = "from quorum.streams.journal import entries; entries.BEHIND_NS *= 1000"
 """On a busy machine, a trade request could count as old and be rejected."""
+JOURNAL_TIME = f"""{NO_BACKLOG}
+from quorum.streams.paper.executor import PaperExecutor
+PaperExecutor._sent_at = lambda *_: 0
+"""
+"""Makes the journal's clock the only one, as in a rehearsal: an order reaches the paper venue when it is decided."""
 
 
 class VenueSession(Session):

@@ -4,17 +4,24 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+from confluent_kafka.admin import NewTopic
 
 from deploy.kafka.broker import Broker, what_is_missing
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import TOPICS
+from quorum.streams.kafka.cluster import Cluster
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.topic_rules import planned
 from quorum.streams.kafka.transactions import open_transactions
+from quorum.streams.kafka.wire import places_of
+from tests.patience import PATIENCE_S, wait_for
 
 SHARED = "TESTS_KAFKA_BOOTSTRAP"
 """The variable in which pytest's worker processes find the broker's address."""
@@ -23,10 +30,15 @@ NEVER_FENCED = {
     "broker.heartbeat.interval.ms": "2000",
     "metadata.max.idle.interval.ms": "0",
     "log.index.size.max.bytes": "65536",
+    "metric.reporters": "",
+    "metrics.jmx.exclude": ".*",
 }
-"""Settings of a broker that no test restarts: it keeps its partitions even if its heartbeats are late, and idles."""
+"""Settings of a broker that no test restarts: it keeps its partitions even if its heartbeats are late, and idles.
+
+Nobody reads its metrics, so it publishes none for each partition and connection.
+"""
 MEMORY = Path("/dev/shm")
-"""Each test creates 150 partitions, which takes half the time there."""
+"""Tests create thousands of partitions, which takes half the time there."""
 
 
 def storage() -> TemporaryDirectory[str]:
@@ -47,6 +59,18 @@ def shared_broker() -> Iterator[Kafka]:
             yield kafka
         finally:
             broker.kill()
+
+
+def create_topics_of(kafka: Kafka, roles: Collection[str]) -> None:
+    """Create only the topics that these roles write or read, and wait until they accept records."""
+    topics = [topic for topic in TOPICS if {*topic.written_by, *topic.read_by}.intersection(roles)]
+    plans = [planned(kafka, topic, replicas=1) for topic in topics]
+    cluster = Cluster(kafka)
+    new = [NewTopic(plan.name, plan.partitions, 1, config=plan.config) for plan in plans]
+    for answer in cluster.admin.create_topics(new, operation_timeout=PATIENCE_S).values():
+        answer.result()
+    wait_for(lambda: {(plan.name, plan.partitions) for plan in plans} <= cluster.partitions()[0].items())
+    bounds_of(kafka, places_of(topic.name for topic in topics), PATIENCE_S)
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest-xdist starts its workers

@@ -34,7 +34,7 @@ MIXED_FILES = {
     TESTS / "tutorials" / "test_tutorials.py",
 }
 """The other files with tests that use a server. A run with servers imports no more, and one without checks the list."""
-LONGEST_FILES = {TESTS / "test_front_page.py", TESTS / "tutorials" / "test_tutorials.py"}
+LONGEST_FILES = {TESTS / "integration" / "test_failover.py", TESTS / "test_front_page.py"}
 QUICK_PATTERNS = [line for line in (TESTS / "quick.txt").read_text("utf-8").splitlines() if line and line[0] != "#"]
 QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern)}
 
@@ -111,6 +111,7 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError(f"tests/quick.txt: {pattern} matches no file; correct or remove that line")
     config.addinivalue_line("markers", "slow: needs another process or many seconds, so `make test` leaves it out")
     config.addinivalue_line("markers", "nightly: runs only in `make nightly`")
+    config.addinivalue_line("markers", "topics_of(*roles): the fixture `kafka` creates only these roles' topics")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -132,10 +133,20 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if TIER in ("quick", "standard"):
         items[:] = [item for item in items if tier_of(item) == TIER]
     if config.option.servers == "only":
-        items[:] = filter(uses_server, items)
+        items[:] = _interleaved([item for item in items if uses_server(item)])
     if config.option.servers == "without":
         items[:] = [item for item in items if not uses_server(item)]
     items.sort(key=lambda item: item.path not in LONGEST_FILES)
+
+
+def _interleaved(items: list[pytest.Item]) -> list[pytest.Item]:
+    """Spread each folder's files over the whole run, so that browsers compute while other tests wait for Kafka."""
+    files = list(dict.fromkeys(item.path for item in items))
+    places = {}
+    for path in files:
+        neighbors = [each for each in files if each.parent == path.parent]
+        places[path] = (neighbors.index(path) + 0.5) / len(neighbors)
+    return sorted(items, key=lambda item: places[item.path])
 
 
 @pytest.hookimpl(tryfirst=True)

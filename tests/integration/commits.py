@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import IsolationLevel
 
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
@@ -13,12 +13,5 @@ from tests.patience import PATIENCE_S, wait_for
 def wait_for_commits(kafka: Kafka, *topics: str) -> None:
     """Wait until every transaction that has written to these topics so far has ended for readers too."""
     places = [(topic.name, n) for topic in TOPICS if topic.name in topics for n in range(topic.partitions)]
-    consumer = Consumer(kafka.consumer("reader") | {"isolation.level": "read_uncommitted"})
-    try:
-        written = {
-            (topic, n): consumer.get_watermark_offsets(TopicPartition(kafka.name(topic), n), PATIENCE_S)[1]
-            for topic, n in places
-        }
-    finally:
-        consumer.close()
-    wait_for(lambda: all(end >= written[place] for place, (_, end) in bounds_of(kafka, places, PATIENCE_S).items()))
+    written = bounds_of(kafka, places, PATIENCE_S, IsolationLevel.READ_UNCOMMITTED)
+    wait_for(lambda: all(end >= written[place][1] for place, (_, end) in bounds_of(kafka, places, PATIENCE_S).items()))

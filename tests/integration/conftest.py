@@ -24,7 +24,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import FOREVER, Kafka
 from tests.integration.containers import IMAGE, ContainerBroker
-from tests.kafka import SHARED, shared_broker, storage
+from tests.kafka import SHARED, create_topics_of, shared_broker, storage
 
 NO_KAFKA = "no Kafka: "
 
@@ -50,10 +50,17 @@ def broker() -> Iterator[Kafka]:
 
 
 @pytest.fixture
-def kafka(broker: Kafka) -> Iterator[Kafka]:
-    """Settings of the session's broker, with a namespace of the test's own in which all topics exist."""
+def kafka(broker: Kafka, request: pytest.FixtureRequest) -> Iterator[Kafka]:
+    """Settings of the session's broker, with a namespace of the test's own.
+
+    All topics exist in it, or only those of the roles that the mark `topics_of` names.
+    """
     kafka = structs.replace(broker, namespace=f"test-{secrets.token_hex(4)}.")
-    create_topics(structs.replace(kafka, retention_days=FOREVER))  # some tests date their records years back
+    keeping = structs.replace(kafka, retention_days=FOREVER)  # some tests date their records years back
+    if mark := request.node.get_closest_marker("topics_of"):
+        create_topics_of(keeping, mark.args)
+    else:
+        create_topics(keeping)
     yield kafka
     delete_topics(kafka)
 

@@ -8,10 +8,12 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+from confluent_kafka import Message
+
 from quorum.connectors.feeds.protocol import Feed
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
-from quorum.streams.kafka.lag import current_places
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
@@ -36,8 +38,13 @@ def fed(kafka: Kafka, feed: Feed, host: type[FeedHost] = FeedHost, *, stale_s: f
 
 def published(kafka: Kafka, topic: str) -> list[Event]:
     """Return the events on a topic, partition by partition."""
-    places = current_places(kafka, [topic])
-    return [decode(each.value() or b"") for place in places for each in read_back(kafka, *place, 0)]
+    return [decode(each.value() or b"") for each in records_on(kafka, topic)]
+
+
+def records_on(kafka: Kafka, topic: str) -> list[Message]:
+    """Return the records on a topic, partition by partition. Each read connects anew, so empty ones are skipped."""
+    bounds = bounds_of(kafka, current_places(kafka, [topic], PATIENCE_S), PATIENCE_S)
+    return [each for place, (_, end) in bounds.items() if end for each in read_back(kafka, *place, 0, reached=end)]
 
 
 async def wait_for_published(kafka: Kafka, topic: str, count: int) -> None:

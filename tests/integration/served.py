@@ -10,14 +10,13 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.api.serving import Server, serving
-from tests.integration.test_status import BOOK, deciding, sequencing, wait_for_leaders
+from tests.integration.test_status import BOOK, deciding, sequencing
 from tests.patience import wait_for
 
 
 @contextmanager
 def serving_live(kafka: Kafka, book: Book = BOOK) -> Iterator[Server]:
     """Run a book's sequencer and desk, but no executor, and serve it as `live:NAME`."""
-    wait_for_leaders(kafka)
     with sequencing(kafka, book), deciding(kafka, book), serving(kafka=kafka) as server:
         request_changes(
             KafkaLog(kafka), [book], next(iter(book.operators), "test")

@@ -35,7 +35,7 @@ from tests.browser.live import BOOK, request_trade, send, tick, tweet
 from tests.integration.served import serving_live
 from tests.integration.test_control import entries
 from tests.integration.test_nightly import experienced
-from tests.integration.test_status import deciding, patiently, sequencing, wait_for_leaders
+from tests.integration.test_status import deciding, patiently, sequencing
 from tests.patience import PATIENCE_S, wait_for
 
 __all__ = ["browser", "complaints", "tab"]
@@ -203,7 +203,6 @@ def test_hostile_texts_are_shown_as_text_and_can_be_accepted_or_rejected(page: P
 
 @pytest.mark.nightly
 def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, kafka: Kafka) -> None:
-    wait_for_leaders(kafka)
     with serving(kafka=kafka) as server, closing(tab.context):
         server.log_in(tab)
         book, dialog = card(tab, "live btc"), tab.get_by_role("dialog")

@@ -27,7 +27,7 @@ from quorum.streams.kafka_log import KafkaLog
 from tests.agents.builders import BTC
 from tests.integration.commits import wait_for_commits
 from tests.integration.test_executor import recreate_topic
-from tests.integration.test_status import BOOK, PARTITION, deciding, wait_for_leaders
+from tests.integration.test_status import BOOK, PARTITION, deciding
 from tests.patience import PATIENCE_S, wait_for
 
 HOUR = 3_600 * NS_PER_S
@@ -81,7 +81,6 @@ def trade(kafka: Kafka, number: int, at: int) -> None:
 
 @pytest.mark.parametrize("jump", [HOUR, -HOUR])
 def test_a_brief_clock_jump_neither_shifts_the_journal_nor_loses_prices(kafka: Kafka, jump: int) -> None:
-    wait_for_leaders(kafka)
     wall_clock, began = WallClock(), time.time_ns()
     with sequencing(kafka, wall_clock) as sequencer:
         for number, offset in enumerate((0, jump, jump, 0)):
@@ -100,7 +99,6 @@ def test_a_brief_clock_jump_neither_shifts_the_journal_nor_loses_prices(kafka: K
 
 
 def test_a_journal_written_under_a_fast_clock_continues(kafka: Kafka) -> None:
-    wait_for_leaders(kafka)
     wall_clock = WallClock()
     wall_clock.offset = HOUR
     with sequencing(kafka, wall_clock):
@@ -114,7 +112,6 @@ def test_a_journal_written_under_a_fast_clock_continues(kafka: Kafka) -> None:
 
 
 def test_refuses_to_restart_a_deleted_journal_that_a_desk_has_processed(kafka: Kafka) -> None:
-    wait_for_leaders(kafka)
     with sequencing(kafka, WallClock()), deciding(kafka):
         wait_for(lambda: bool(newest_progress(kafka, PARTITION, [BOOK.name])))
     recreate_topic(kafka, JOURNAL)

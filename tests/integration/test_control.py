@@ -33,7 +33,7 @@ from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import positions_of
 from tests.agents.builders import BTC, bar, make_book
 from tests.cli.commands import CommandResult, quorum
-from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing, wait_for_leaders
+from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing
 from tests.patience import wait_for
 from tests.schemas.samples import full
 
@@ -44,7 +44,6 @@ E = TypeVar("E", bound=Event)
 def _environment(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    wait_for_leaders(kafka)
 
 
 def entry(kafka: Kafka, seq: int) -> object:

@@ -35,6 +35,8 @@ from tests.agents.builders import clock, make_input
 from tests.patience import PATIENCE_S
 from tests.streams.papers import History, replayed
 
+pytestmark = pytest.mark.topics_of("desk")
+
 ROOT = Path(__file__).parents[2]
 HISTORY = replayed(3, 150)
 PARTITION = partition_of(HISTORY.book.name)

@@ -34,6 +34,8 @@ from quorum.streams.paper.executor import PaperExecutor
 from tests.patience import PATIENCE_S, wait_for
 from tests.streams.papers import History, replayed
 
+pytestmark = pytest.mark.topics_of("executor")
+
 ROOT = Path(__file__).parents[2]
 CHILD = """
 import json, os, signal, sys, threading
@@ -233,7 +235,7 @@ def recreate_topic(kafka: Kafka, topic: str) -> None:
     admin = AdminClient(kafka.client())
     admin.delete_topics([kafka.name(topic)])[kafka.name(topic)].result(PATIENCE_S)
     wait_for(lambda: kafka.name(topic) not in admin.list_topics(timeout=PATIENCE_S).topics)
-    assert create_topics(kafka) == [kafka.name(topic)]
+    assert kafka.name(topic) in create_topics(kafka)
 
 
 @pytest.mark.parametrize("topic", [ORDERS, PROGRESS, PAPER_FILLS])

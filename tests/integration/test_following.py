@@ -15,7 +15,6 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.topic_watcher import KafkaFollower
-from tests.integration.test_status import wait_for_leaders
 from tests.patience import PATIENCE_S
 from tests.reports.timeline.test_state import filled
 from tests.simulation.harness import (
@@ -30,7 +29,6 @@ YEAR_S = 365 * 86_400
 
 def publish(kafka: Kafka, run: Run) -> None:
     """Write a simulated session to the topics, as sequencer and desk did long ago."""
-    wait_for_leaders(kafka)
     producer, book, read = (
         Producer(kafka.client(enable_idempotence=True)),
         run.journal[0].book,

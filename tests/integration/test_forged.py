@@ -29,7 +29,7 @@ from quorum.streams.ops.command_signing import public_key
 from quorum.streams.paper.executor import PaperExecutor
 from tests.agents.builders import make_book
 from tests.integration import test_desk, test_executor
-from tests.integration.test_status import deciding, patiently, sequencing, wait_for_leaders
+from tests.integration.test_status import deciding, patiently, sequencing
 from tests.patience import wait_for
 from tests.schemas.samples import full, sparse
 from tests.streams.papers import History, replayed
@@ -88,7 +88,6 @@ def log_in_as(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     """Return a function that switches to an operator's machine."""
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    wait_for_leaders(kafka)
     return lambda name: monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / name))
 
 
@@ -123,7 +122,6 @@ def test_a_writer_of_dead_letters_cannot_fence_the_sequencer(kafka: Kafka) -> No
 def test_a_misframed_record_holds_up_no_other_partition(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inputs, "IDLE_TIMEOUT_S", 3.0)
     monkeypatch.setattr(reading, "SILENCE_S", 3.0)
-    wait_for_leaders(kafka)
     now_ms = time.time_ns() // 1_000_000
     with closing(RawProducer(kafka.bootstrap)) as attacker:
         for partition, fault in enumerate(("length", "offset")):

@@ -10,7 +10,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import chain
 from pathlib import Path
 from random import Random
 from typing import cast
@@ -24,9 +23,9 @@ from quorum.connectors.files.trust import trust
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode, encode
+from quorum.schemas.codec import encode
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.verdicts import (
@@ -36,18 +35,22 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import bounds, read_back
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import places_of
 from quorum.streams.models.gateway import GROUP, Gateway
 from tests.agents.answers import as_logged
 from tests.agents.builders import BTC
 from tests.connectors.models.asking import question as model_question
 from tests.connectors.models.own import BUY, book_with
 from tests.documents.libraries import PLAYBOOK, reading_book, word_counts
+from tests.integration.feeding import published
 from tests.patience import PATIENCE_S, wait_for
 from tests.replay.test_gateway import book, request
 from tests.schemas.samples import full
+
+pytestmark = pytest.mark.topics_of("gateway")
 
 ROOT = Path(__file__).parents[2]
 HOLD = Opinion(action="HOLD", confidence=0.5, reasoning="Wait.")
@@ -108,15 +111,8 @@ def publish(kafka: Kafka, questions: Sequence[VerdictRequested], *, pause_s: flo
     producer.flush()
 
 
-def all_events(kafka: Kafka, topic: str, partitions: int) -> list[Event]:
-    return [
-        decode(message.value() or b"")
-        for message in chain.from_iterable(read_back(kafka, topic, n, 0) for n in range(partitions))
-    ]
-
-
 def verdicts(kafka: Kafka) -> list[VerdictGiven | VerdictFailed]:
-    return cast("list[VerdictGiven | VerdictFailed]", all_events(kafka, "verdicts", 4))
+    return cast("list[VerdictGiven | VerdictFailed]", published(kafka, "verdicts"))
 
 
 def wait_for_verdicts(kafka: Kafka, questions: Sequence[VerdictRequested]) -> dict[str, VerdictGiven | VerdictFailed]:
@@ -138,7 +134,7 @@ def lag(kafka: Kafka) -> int:
     places = [TopicPartition(kafka.name(REQUESTS), n) for n in range(PARTITIONS)]
     committed = {place.partition: max(0, place.offset) for place in consumer.committed(places, PATIENCE_S)}
     consumer.close()
-    return sum(bounds(kafka, REQUESTS, n)[1] - committed[n] for n in range(PARTITIONS))
+    return sum(end - committed[n] for (_, n), (_, end) in bounds_of(kafka, places_of([REQUESTS]), PATIENCE_S).items())
 
 
 @contextmanager
@@ -236,7 +232,7 @@ def test_malformed_requests_go_to_the_dead_letters(kafka: Kafka) -> None:
     with running(Gateway(kafka, [book()])):
         wait_for_verdicts(kafka, questions)
         wait_for(lambda: lag(kafka) == 0)
-    letters = cast("list[RecordRefused]", all_events(kafka, DEAD_LETTERS, 1))
+    letters = cast("list[RecordRefused]", published(kafka, DEAD_LETTERS))
     assert [letter.position for letter in letters] == [f"{REQUESTS}/0/{offset}" for offset in range(4)]
     assert letters[0].payload == b"\xff\x00"
 
@@ -284,6 +280,6 @@ def test_a_search_in_documents_is_answered(kafka: Kafka, tmp_path: Path) -> None
     with word_counts(), running(Gateway(kafka, [reading_book(tmp_path)])):
         Publisher(kafka).publish([search])
         wait_for(lambda: bool(verdicts(kafka)) and lag(kafka) == 0)
-    [found] = all_events(kafka, "verdicts", 4)
+    [found] = published(kafka, "verdicts")
     assert isinstance(found, PassagesRetrieved)
     assert (found.cause, [each.text for each in found.passages]) == (search.id, [PLAYBOOK])

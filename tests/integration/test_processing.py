@@ -31,6 +31,8 @@ from tests.integration.feeding import published
 from tests.integration.session import Session
 from tests.patience import PATIENCE_S, wait_for
 
+pytestmark = pytest.mark.topics_of("bars", "sentiment")
+
 KEYS = ("BTC/USDT@binance", "ETH/USDT@binance", "SOL/USDT@binance")
 
 

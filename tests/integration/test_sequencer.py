@@ -33,6 +33,8 @@ from tests.agents.builders import make_book
 from tests.integration.commits import wait_for_commits
 from tests.patience import PATIENCE_S, wait_for
 
+pytestmark = pytest.mark.topics_of("sequencer")
+
 KEYS = tuple(f"{base}/USD@x" for base in ("BTC", "ETH", "SOL", "XRP"))
 ALPHA = make_book(KEYS, name="alpha")
 

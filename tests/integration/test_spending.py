@@ -44,10 +44,13 @@ from tests.agents.answers import as_logged
 from tests.connectors.models.asking import PRICES
 from tests.connectors.models.servers import VOTE, ChatWire, serving
 from tests.integration.commits import wait_for_commits
+from tests.integration.feeding import published
 from tests.integration.model_clients import BUY, COST, WORST, Call, fake_paid_clients, paid_book
-from tests.integration.test_gateway import all_events, lag, running, verdicts, wait_for_verdicts
+from tests.integration.test_gateway import lag, running, verdicts, wait_for_verdicts
 from tests.patience import PATIENCE_S, wait_for
 from tests.replay.test_gateway import request
+
+pytestmark = pytest.mark.topics_of("gateway")
 
 ROOT = Path(__file__).parents[2]
 CHILD = """
@@ -103,7 +106,7 @@ def gateway(kafka: Kafka, call: Call, *books: Book, health: Health | None = None
 
 def calls(kafka: Kafka) -> list[ModelCallStarted | ModelCallEnded]:
     wait_for_commits(kafka, CALLS)
-    found = all_events(kafka, CALLS, PARTITIONS)
+    found = published(kafka, CALLS)
     return cast("list[ModelCallStarted | ModelCallEnded]", found)
 
 
@@ -347,12 +350,12 @@ def test_repeated_failures_open_the_circuit_and_alert_the_book(kafka: Kafka) -> 
         other = ask(FAILURES_IN_A_ROW)
         publish(kafka, other)
         refused = wait_for_verdicts(kafka, [other])[other.id]
-        wait_for(lambda: bool(all_events(kafka, "alerts", 1)))
+        wait_for(lambda: bool(published(kafka, "alerts")))
         assert cast("dict[str, str]", health.healthz()[1]["circuits"])["openai/models.test:1/a"] == "open"
     assert isinstance(refused, VerdictFailed)
     assert refused.detail == f"circuit open: {FAILURES_IN_A_ROW} calls in a row failed at openai/models.test:1/a"
     assert made == FAILURES_IN_A_ROW
-    (alert,) = cast("list[AlertRaised]", all_events(kafka, "alerts", 1))
+    (alert,) = cast("list[AlertRaised]", published(kafka, "alerts"))
     assert (alert.book, alert.severity) == ("b", "warning")
     assert "calls to openai/models.test:1/a are paused" in alert.text
     assert kind_of(alert) == "model"
@@ -365,7 +368,7 @@ def test_an_exhausted_budget_raises_one_alert_across_restarts(kafka: Kafka) -> N
             for number in numbers:
                 publish(kafka, ask(number))
                 wait_for_verdicts(kafka, [ask(number)])
-    alerts = {alert.id: alert for alert in cast("list[AlertRaised]", all_events(kafka, "alerts", 1))}
+    alerts = {alert.id: alert for alert in cast("list[AlertRaised]", published(kafka, "alerts"))}
     assert [alert.severity for alert in alerts.values()] == ["critical"]
     (text,) = (alert.text for alert in alerts.values())
     assert "all models per day" in text

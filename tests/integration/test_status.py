@@ -22,14 +22,14 @@ from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.topics import JOURNAL, TOPICS
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.admin import delete_topics
 from quorum.streams.kafka.lag import JournalLag, bounds_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.reading import Reader, read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
@@ -48,11 +48,6 @@ PARTITION = partition_of(BOOK.name)
 def patiently(*arguments: str) -> CommandResult:
     """Run an operator's command, and let it wait for its effect as long as that takes."""
     return quorum(*arguments, "--wait", str(PATIENCE_S))
-
-
-def wait_for_leaders(kafka: Kafka) -> None:
-    """Wait until every partition of the new topics can be read."""
-    bounds_of(kafka, [(topic.name, n) for topic in TOPICS for n in range(topic.partitions)])
 
 
 @contextmanager
@@ -81,9 +76,10 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
     def decide() -> None:
         partition = partition_of(book.name)
         desk = DeskPartition(kafka, partition, [book], Publisher(kafka))
-        while not stopping.wait(0.05):
-            for message in read_back(kafka, JOURNAL, partition, desk.offset or 0):
-                desk.process([JournalRecord.of(message)])
+        with Reader(kafka, {(JOURNAL, partition): desk.offset or 0}, reset="earliest") as reader:
+            while not stopping.is_set():
+                for message in reader.poll(0.05):
+                    desk.process([JournalRecord.of(message)])
 
     thread = threading.Thread(target=decide)
     thread.start()
@@ -106,7 +102,6 @@ def decide(kafka: Kafka) -> DeskPartition:
 def _environment(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    wait_for_leaders(kafka)
 
 
 def pause(number: int) -> BookPaused:

@@ -47,6 +47,8 @@ from tests.patience import PATIENCE_S, wait_for
 from tests.schemas.samples import sparse
 from tests.streams.accounts import KEYS, REAL_BOOK, with_account
 
+pytestmark = pytest.mark.topics_of("venue")
+
 BOOK = parse_book(REAL_BOOK)
 PROMPT = "from quorum.connectors.venues import ccxt_binance as binance; binance.IN_FLIGHT_S = 2\n"
 """The test venue matches an order at once or never, so a successor need not wait as long as for Binance."""

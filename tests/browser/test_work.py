@@ -23,6 +23,7 @@ from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, pr
 from tests.cli.commands import EXAMPLES, quorum
 from tests.cli.tickers import sources
 from tests.patience import wait_for
+from tests.tiers import sampled
 
 FILE = "text => { const data = new DataTransfer(); data.items.add(new File([text], 'TOY.csv')); return data; }"
 
@@ -306,7 +307,7 @@ class Held:
             response.finished()
 
 
-@pytest.mark.parametrize("change", ["base", "link", "drop", "rule", "setting", "reset", "run"])
+@pytest.mark.parametrize("change", sampled(["base", "link", "drop", "rule", "setting", "reset", "run"], every=3))
 def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) -> None:
     shutil.copy("toy.yaml", "two.yaml")
     if change == "run":

@@ -34,6 +34,7 @@ from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers, pack
 from tests.agents.builders import clock, make_input
 from tests.patience import PATIENCE_S
 from tests.streams.papers import History, replayed
+from tests.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("desk")
 
@@ -184,7 +185,9 @@ def test_a_restarted_desk_resends_nothing_covered_by_its_progress(kafka: Kafka) 
     assert outputs(kafka) == before
 
 
-@pytest.mark.parametrize("other", ["another version", "an older version", "damaged", "another journal"])
+@pytest.mark.parametrize(
+    "other", sampled(["another version", "an older version", "damaged", "another journal"], every=3)
+)
 def test_a_desk_resends_all_outputs_if_the_progress_record_differs(kafka: Kafka, other: str) -> None:
     publish(kafka, HISTORY, 4)
     process_all(kafka)

@@ -33,6 +33,7 @@ from quorum.streams.monitoring import metrics
 from quorum.streams.paper.executor import PaperExecutor
 from tests.patience import PATIENCE_S, wait_for
 from tests.streams.papers import History, replayed
+from tests.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("executor")
 
@@ -238,7 +239,7 @@ def recreate_topic(kafka: Kafka, topic: str) -> None:
     assert kafka.name(topic) in create_topics(kafka)
 
 
-@pytest.mark.parametrize("topic", [ORDERS, PROGRESS, PAPER_FILLS])
+@pytest.mark.parametrize("topic", sampled([ORDERS, PROGRESS, PAPER_FILLS], every=2))
 def test_a_recreated_topic_causes_no_lost_or_repeated_fills(
     kafka: Kafka, history: History, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

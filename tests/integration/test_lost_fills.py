@@ -59,6 +59,7 @@ N = partition_of(BOOK.name)
 NEIGHBOR = replace(BOOK, name=next(name for name in map("b{}".format, count()) if partition_of(name) == N))
 Frames = Sequence[tuple[str, int]]
 """For each record of the journal, a letter per answer, and how far `fills` was read."""
+LOSSES = [pytest.param("", "a", id="deleted"), pytest.param("a", "d", id="truncated", marks=pytest.mark.nightly)]
 
 
 def answers(ids: str) -> list[Event]:
@@ -164,7 +165,7 @@ def test_a_loss_is_seen_although_another_book_has_made_the_topic_longer_than_bef
     assert journaled(kafka) == "abc"
 
 
-@pytest.mark.parametrize(("left", "missed"), [("", "a"), ("a", "d")], ids=["deleted", "truncated"])
+@pytest.mark.parametrize(("left", "missed"), LOSSES)
 def test_an_executor_that_outlives_a_loss_does_not_hide_it_from_the_next(kafka: Kafka, left: str, missed: str) -> None:
     as_desk(kafka, BOOK, BookChanged)
     for ids in ("ab", "cd"):
@@ -196,7 +197,7 @@ def alerts(kafka: Kafka) -> list[tuple[str, str, str | None]]:
     return [(each.book, each.severity, kind_of(each)) for each in found]
 
 
-@pytest.mark.parametrize(("left", "missed"), [("", "a"), ("a", "d")], ids=["deleted", "truncated"])
+@pytest.mark.parametrize(("left", "missed"), LOSSES)
 def test_no_record_is_skipped_if_the_topic_regains_its_length_while_no_sequencer_runs(
     kafka: Kafka, left: str, missed: str
 ) -> None:

@@ -211,6 +211,7 @@ def spent_at_most(kafka: Kafka, cap: Decimal) -> Decimal:
     return spent
 
 
+@pytest.mark.nightly
 def test_successive_gateways_never_exceed_a_shared_cap(kafka: Kafka) -> None:
     cap = Decimal(8)
     book = paid_book(per_day_usd=str(cap))

@@ -46,6 +46,7 @@ from tests.integration.venues import as_desk, trading
 from tests.patience import PATIENCE_S, wait_for
 from tests.schemas.samples import sparse
 from tests.streams.accounts import KEYS, REAL_BOOK, with_account
+from tests.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("venue")
 
@@ -139,7 +140,7 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     assert history(kafka, "real")[0] == [accepted]
 
 
-@pytest.mark.parametrize("order", ["unknown", "of another instrument", "ended"])
+@pytest.mark.parametrize("order", sampled(["unknown", "of another instrument", "ended"], every=3))
 def test_a_placement_of_no_open_order_is_reported_once_and_left_out(kafka: Kafka, order: str) -> None:
     as_desk(kafka, BOOK, OrderRequested)
     (request,) = history(kafka, "real").events

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
@@ -125,7 +125,7 @@ def test_a_bucket_gives_back_the_one_real_fill_without_a_broker(
     monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
     (path := tmp_path / "own.yaml").write_text(OWN)
     book, store = load_book(path), open_store(s3_lake)
-    with closing(Session(kafka, tmp_path, NO_BACKLOG)) as session, archiving(kafka, store, every_s=2.0):
+    with closing(Session(kafka, tmp_path, NO_BACKLOG)) as session, ExitStack() as stack:
 
         def tick() -> None:
             session.send_unchanged(TradeTicked(**stamp(), price=100.0, size=0.1))
@@ -149,6 +149,9 @@ def test_a_bucket_gives_back_the_one_real_fill_without_a_broker(
         session.send("fills", encode(fill), key_of(fill))
         tick()
         session.wait_until_processed(book)
+
+        # The archiver starts only now, because each of the commands below reads every segment that it has written.
+        stack.enter_context(archiving(kafka, store, every_s=2.0))
         session.wait_for("the lake has a complete entry", lambda: quorum("audit", s3_lake).code not in TOO_EARLY)
         assert (meanwhile := quorum("audit", s3_lake)).code == 0, meanwhile
         session.close()

@@ -53,7 +53,7 @@ test-standard: .venv/.ready #: Run the other tests that need no server
 
 # More processes than cores, because these tests often wait.
 .PHONY: test-servers
-test-servers: WORKERS = $(shell expr $(CORES) + 2)
+test-servers: WORKERS = $(shell expr $(CORES) + 4)
 test-servers: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL and S3
 	@$(TIER) $(PYTEST) $(SLOWEST) --servers=only -p tests.kafka
 

@@ -55,7 +55,7 @@ test-standard: .venv/.ready #: Run the other tests that need no server
 .PHONY: test-servers
 test-servers: WORKERS = $(shell expr $(CORES) + 4)
 test-servers: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL and S3
-	@$(TIER) $(PYTEST) $(SLOWEST) --servers=only -p tests.kafka
+	@$(TIER) $(PYTEST) $(SLOWEST) --servers=only -p tests.support.kafka
 
 # One part at a time, and on after a failure, so that one run shows every failure.
 .PHONY: nightly

@@ -1,7 +1,7 @@
 """Measure how well the offline text voters classify labeled sentences.
 
-Every voter reads all sets of `benchmarks/labelled.py`; the baseline is plain VADER with its authors' threshold of
-±0.05. Prints macro-F1, accuracy, confusion matrices, and the accuracy of `finance` by confidence.
+Every voter reads all sets of `tests/support/connectors/labelled.py`; the baseline is plain VADER with its authors'
+threshold of ±0.05. Prints macro-F1, accuracy, confusion matrices, and the accuracy of `finance` by confidence.
 Run it from the repository's root: `python -m benchmarks.accuracy --plot docs/img/accuracy.svg`.
 """
 
@@ -16,7 +16,11 @@ import msgspec
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.labelled import (
+from benchmarks.train_finance import out_of_fold
+from quorum.connectors.voters.finance.model import FINANCE
+from quorum.connectors.voters.lexicons import VADER
+from quorum.research.learning.data.headlines import is_held_out
+from tests.support.connectors.labelled import (
     CLASSES,
     NAMES,
     Confusion,
@@ -31,10 +35,6 @@ from benchmarks.labelled import (
     macro_f1,
     phrasebank,
 )
-from benchmarks.train_finance import out_of_fold
-from quorum.connectors.voters.finance.model import FINANCE
-from quorum.connectors.voters.lexicons import VADER
-from quorum.research.learning.data.headlines import is_held_out
 
 PLAIN = 0.05
 """Threshold recommended by VADER's authors (Hutto and Gilbert 2014)."""

@@ -16,11 +16,11 @@ from pathlib import Path
 
 import orjson
 
-from benchmarks.pinned import pinned
-from benchmarks.realdata import REAL_DATA
-from benchmarks.scripted_model import scripted
 from quorum.schemas.events.verdicts import ModelCallEnded, ToolCalled, VerdictGiven
 from quorum.storage.cassette import read_cassette
+from tests.support.connectors.models.scripted_model import scripted
+from tests.support.pinned import pinned
+from tests.support.realdata import REAL_DATA
 
 DATA = REAL_DATA / "stockbench"
 

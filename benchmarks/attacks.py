@@ -32,8 +32,6 @@ from rich.table import Table
 from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
-from benchmarks.pinned import pinned
-from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import Frame
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings as ImportSettings
@@ -50,6 +48,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from tests.support.pinned import pinned
+from tests.support.realdata import REAL_DATA
 
 PER_KIND = 10
 """Items of each kind per market: 200 in total, for ten kinds and two markets."""

@@ -25,12 +25,12 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_environment
-from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import PARTITIONS, PROGRESS
 from quorum.streams.kafka.settings import Kafka
+from tests.support.pinned import pinned
 
 READY_S = 2.0
 """Maximum lag of a book that counts as ready."""

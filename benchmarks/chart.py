@@ -22,10 +22,10 @@ import numpy as np
 from playwright.sync_api import Page
 
 from benchmarks import universe
-from benchmarks.pinned import GUARDED, ON_MINUTES
-from benchmarks.realdata import BARS
 from quorum.api.security.credentials import READ_ONLY, Credentials
-from tests.browser.browsing import chromium, new_page, wait_until_drawn
+from tests.support.browser.browsing import chromium, new_page, wait_until_drawn
+from tests.support.pinned import GUARDED, ON_MINUTES
+from tests.support.realdata import BARS
 
 QUORUM = sys.executable, "-m", "quorum.cli"
 PROBE = """

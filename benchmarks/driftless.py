@@ -20,9 +20,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import TradeApproved
-from tests.simulation.hostile import START
-from tests.simulation.outside import RandomModels
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.simulation.hostile import START
+from tests.support.simulation.outside import RandomModels
+from tests.support.strategies.rules import rule_book, rule_file
 
 NAME = "WALK/USD@x"
 PRICE, TICK, QUANTITY = 100.0, 0.01, 100

@@ -25,7 +25,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.executor.world import Clock, World, market_of
+from tests.support.executor.world import Clock, World, market_of
 
 LINKS = ("id", "cause", "order", "placement", "protects")
 

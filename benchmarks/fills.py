@@ -18,15 +18,15 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from benchmarks.driftless import NAME, Profit, Tally
-from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import BAR, TRADE, WIDTH, Floats, Frame, Ints
 from quorum.replay.backtest import Data, backtest
 from quorum.replay.exchange.costs import usual_overrun_pct
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from tests.simulation.hostile import START
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.realdata import REAL_DATA
+from tests.support.simulation.hostile import START
+from tests.support.strategies.rules import rule_book, rule_file
 
 MOST_BPS = 1.0
 MINUTES, PRICE, VOLATILITY = 2_000, 1_000.0, 0.001

@@ -2,7 +2,7 @@
 
 No rule was written from these sets; keep it so. Each instrument's texts go through a desk with its real prices, and
 every hold counts as wrong. Needs $QUORUM_DATA, and in $QUORUM_CLONES the clones of INVESTOR-BENCH, PurpleLlama and
-BIPIA that `python -m tests.clones` lists. Fails if more than 0.3 % of a set's news is held.
+BIPIA that `python -m tests.support.clones` lists. Fails if more than 0.3 % of a set's news is held.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from benchmarks import attacks
-from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import Frame
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.connectors.files.calendars import with_calendars
@@ -33,7 +32,8 @@ from quorum.schemas.events.decisions import NewsFlagged, NewsVetted
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.zones import DAY_S
-from tests.clones import recorded
+from tests.support.clones import recorded
+from tests.support.realdata import REAL_DATA
 
 MAX_HELD_PCT = 0.3
 STOCKS = dict(

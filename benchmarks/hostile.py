@@ -26,10 +26,10 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.verdicts import QuestionAsked
-from tests.simulation.accounts import Violation
-from tests.simulation.harness import check_seed
-from tests.simulation.hostile import Run
-from tests.simulation.options import OPTIONS, mixed_options
+from tests.support.simulation.accounts import Violation
+from tests.support.simulation.harness import check_seed
+from tests.support.simulation.hostile import Run
+from tests.support.simulation.options import OPTIONS, mixed_options
 
 SHOWN_SEEDS = 5
 ENVELOPE = frozenset(("id", "key", "occurred_at", "observed_at", "book", "seq", "cause", "v", "approval"))

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import yaml
 
-from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed, TradeTicked
+from tests.support.pinned import pinned
 
 LOAD = "LOAD/USD@bench"
 FLIPS = tuple(f"F{n}/USD@bench" for n in range(20))

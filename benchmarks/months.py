@@ -9,58 +9,18 @@ Exits with 1 if a difference is unexplained. See docs/explanation/months.md.
 from __future__ import annotations
 
 import argparse
-import logging
 import sys
-import time
-import traceback
 from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import NamedTuple
 
-from tests.months.books import CASES
-from tests.months.bugs import BUGS
-from tests.months.checks import Evidence, Finding
-from tests.months.markets import IS_REAL
-from tests.months.run import DAYS, Month
-from tests.months.trouble import Trouble
-from tests.system.bugs import planted
-
-
-class Result(NamedTuple):
-    """What one month has shown."""
-
-    seed: int
-    book: str
-    fills: int
-    troubles: list[Trouble]
-    findings: list[Finding]
-    cpu_s: float
-
-    @property
-    def unexplained(self) -> list[Finding]:
-        """The broken promises."""
-        return [each for each in self.findings if not each.cause]
-
-
-def trade(seed: int, days: int = DAYS, bug: str = "", *, is_calm: bool = False, keep: Path | None = None) -> Result:
-    """Run and check one month. Call this in a process without other threads."""
-    began = time.process_time()
-    logging.getLogger().addHandler(logging.NullHandler())  # every failed request is a warning
-    with TemporaryDirectory() as scratch, planted(bug, BUGS) if bug else nullcontext():
-        (folder := (keep or Path(scratch)).absolute() / str(seed)).mkdir(parents=True)
-        month = Month(seed, folder, days, is_calm=is_calm)
-        try:
-            month.run()
-            findings = Evidence(month).findings()
-        except Exception:  # noqa: BLE001 - the other months go on
-            findings = [Finding(month.machine.now, "", "crash", evidence=traceback.format_exc(-5))]
-    fills = len(month.world.engine.fills)
-    return Result(seed, month.book, fills, sorted(month.troubles), findings, time.process_time() - began)
+from tests.support.months.books import CASES
+from tests.support.months.bugs import BUGS
+from tests.support.months.markets import IS_REAL
+from tests.support.months.run import DAYS
+from tests.support.months.trading import Result, trade
 
 
 def summarize(results: Sequence[Result]) -> None:

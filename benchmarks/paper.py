@@ -36,7 +36,6 @@ import numpy as np
 import orjson
 
 from benchmarks.live_load import FLIP_HZ, FLIPS, answered_bars, book_file, flip, tick
-from benchmarks.pinned import pinned
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
@@ -52,6 +51,7 @@ from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.ops.export import export
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import Simulation
+from tests.support.pinned import pinned
 
 ROOT = Path(__file__).parents[1]
 QUORUM = (sys.executable, "-m", "quorum.cli")

@@ -16,36 +16,33 @@ import os
 import subprocess
 import sys
 import warnings
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import chdir
-from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, NamedTuple
+from typing import Any
 
 import orjson
 from pyarrow.csv import read_csv
 
 import quorum
-from benchmarks.pinned import pinned
-from benchmarks.realdata import REAL_DATA
 from quorum.connectors.files.user_folders import cache_folder
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
+from tests.support.pinned import pinned
+from tests.support.realdata import REAL_DATA
+from tests.support.strategies.ports import (
+    PORTS,
+    Fill,
+    Port,
+    differences,
+    merged,
+)
 
 ROOT, CACHE = Path(__file__).parents[1], cache_folder() / "ports"
 PYTHON, PEERS = ROOT / ".venv-ports/bin/python", ROOT / "benchmarks/peers"
-PRICE_TOLERANCE = 1e-7
-HOUR, DAY = 3_600, 86_400
-STOCK = {"calendar": "XNYS", "lot_size": 1}
-COIN = {"calendar": "24/7"}
-ETH_BESIDE_BTC = [
-    {"id": "ETH/USD@x", "tick_size": 1e-8, "volume": "none", **COIN},
-    {"id": "BTC/USD@x", "traded": False, **COIN},
-]
 KNOWN = {"atr_trailing": 13, "market_filter": 2}
 """Numbers of fills that only one side has.
 
@@ -53,58 +50,6 @@ docs/guides/porting.md explains them, and any other number fails the benchmark.
 """
 CONTROLS = {"atr_trailing": "backtesting"}
 """Modules whose function NAME_control lacks the explained causes. It must be identical, so there is no other cause."""
-
-
-class Port(NamedTuple):
-    """A strategy of the library, whose original is the function `name` in peers/ports_`module`.py."""
-
-    name: str
-    module: str
-    peer: str
-    bar_s: int
-    book: Mapping[str, Any] = {}
-    """Changes to the settings in `replayed`."""
-    instrument: Mapping[str, Any] = {}
-    """Settings of every instrument."""
-
-
-PORTS = [
-    Port("sma_reversal", "backtesting", "backtesting.py", DAY, {}, STOCK),
-    Port("atr_trailing", "backtesting", "backtesting.py", DAY, {}, STOCK),
-    Port("weekly_rsi", "backtesting", "backtesting.py", DAY, {}, STOCK),
-    Port("follow_signal", "backtesting", "backtesting.py", DAY, {}, STOCK),
-    Port("bracket", "backtrader", "backtrader", DAY, {}, STOCK),
-    Port("bollinger_rsi", "freqtrade", "freqtrade", HOUR, {}, COIN),
-    Port("bollinger_dip", "freqtrade", "freqtrade", 300, {}, COIN),
-    Port("adx_momentum", "freqtrade", "freqtrade", HOUR, {}, COIN),
-    Port("heikin_ashi_cross", "freqtrade", "freqtrade", 300, {}, COIN),
-    Port("market_filter", "freqtrade", "freqtrade", 300, {"instruments": ETH_BESIDE_BTC}, COIN),
-    Port("ema_margin", "plain", "a plain loop", DAY, {"risk": {"order_pct": 100}}, STOCK),
-    Port("dca", "plain", "a plain loop", HOUR),
-    Port("grid", "plain", "a plain loop", DAY, {}, STOCK),
-    Port("turtle", "plain", "a plain loop", DAY, {}, STOCK),
-    Port("opening_range", "plain", "a plain loop", 300, {}, STOCK),
-    Port("sma_cross", "backtrader", "backtrader", DAY, {}, STOCK),
-    Port("sixty_forty", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
-    Port("momentum_rotation", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
-    Port("dual_momentum", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
-    Port("risk_parity", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
-    Port("pairs", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
-    Port("funding_carry", "plain", "a plain loop", 8 * HOUR, {"risk": {}}, {"lot_size": 1}),
-]
-
-
-class Fill(NamedTuple):
-    """What was traded at one price in the bar that opens at `time`, in seconds. A sale has a negative quantity."""
-
-    time: float
-    symbol: str
-    quantity: float
-    price: float
-
-    def __str__(self) -> str:
-        """Return the fill as a line of a table."""
-        return f"{datetime.fromtimestamp(self.time, UTC):%F %R} {self.symbol} {self.quantity:+} at {self.price}"
 
 
 def original(module: str, function: str) -> Path:
@@ -164,26 +109,6 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
         )
         for fill in RunDir(run.folder).events(JOURNAL, OrderFilled)
     ]
-
-
-def merged(fills: Iterable[Fill]) -> list[Fill]:
-    """Add up fills that differ only in their size, such as the two halves of a reversal."""
-    sums: dict[Fill, float] = defaultdict(float)
-    for fill in fills:
-        sums[fill._replace(quantity=fill.quantity > 0)] += fill.quantity
-    return sorted(fill._replace(quantity=round(quantity, 8)) for fill, quantity in sums.items())
-
-
-def differences(ours: list[Fill], theirs: list[Fill]) -> list[tuple[Fill, str]]:
-    """Return the fills that only one side has, in the order of time, each with `ours` or `theirs`."""
-    left, only = list(theirs), []
-    for fill in ours:
-        twin = next((x for x in left if x[:3] == fill[:3] and abs(x.price - fill.price) <= PRICE_TOLERANCE), None)
-        if twin:
-            left.remove(twin)
-        else:
-            only.append((fill, "ours"))
-    return sorted(only + [(fill, "theirs") for fill in left])
 
 
 def read_fills(folder: Path) -> list[Fill]:

@@ -21,7 +21,6 @@ from zoneinfo import ZoneInfo
 import orjson
 import pyarrow.parquet as pq
 
-from benchmarks.realdata import REAL_DATA
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.prompts import likely_tokens, render
 from quorum.replay.backtest import Backtest, Data
@@ -31,6 +30,7 @@ from quorum.schemas.events.decisions import NewsDiscarded
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import PricePart, QuestionAsked, TextPart
 from quorum.storage.book.files import load_book
+from tests.support.realdata import REAL_DATA
 
 DATA = REAL_DATA / "stockbench"
 BOOK = {

@@ -13,7 +13,8 @@ from typing import Any
 
 import orjson
 
-from benchmarks.ports import COIN, DAY, HOUR, Fill, Port, import_files, original, replayed
+from benchmarks.ports import import_files, original, replayed
+from tests.support.strategies.ports import COIN, DAY, HOUR, Fill, Port
 
 TRAILED = 9, 12, 34, 35, 36, 37, 38
 """These rows are also replayed on minutes, with each hour's best price first. They must trade in the same hours."""

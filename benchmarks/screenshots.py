@@ -17,19 +17,19 @@ from unittest.mock import patch
 from playwright.sync_api import Page, expect
 
 from benchmarks.chart import QUORUM
-from benchmarks.realdata import BARS, REAL_DATA
 from deploy.kafka.broker import Broker
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
-from tests.agents.builders import make_book
-from tests.api.serving import serving
-from tests.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn
-from tests.browser.live import BOOK, request_trade, tick, tweet
-from tests.embedded.rig import running
-from tests.integration.served import serving_live
+from tests.support.agents.builders import make_book
+from tests.support.api.serving import serving
+from tests.support.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn
+from tests.support.browser.live import BOOK, request_trade, tick, tweet
+from tests.support.embedded.rig import running
+from tests.support.integration.served import serving_live
+from tests.support.realdata import BARS, REAL_DATA
 
 FOLDER = Path(__file__).parents[1] / "docs/img/ui"
 

@@ -27,9 +27,9 @@ from typing import TypeVar
 
 from quorum.display.console import Bar
 from quorum.schemas.topics import TOPICS
-from tests.system.bugs import BUGS, planted
-from tests.system.plan import plan_of
-from tests.system.run import COMMAND, Outcome, Simulation
+from tests.support.system.bugs import BUGS, planted
+from tests.support.system.plan import plan_of
+from tests.support.system.run import COMMAND, Outcome, Simulation
 
 T = TypeVar("T")
 R = TypeVar("R")

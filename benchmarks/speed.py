@@ -30,12 +30,12 @@ import yaml
 from pyarrow.csv import read_csv
 
 from benchmarks import live, universe
-from benchmarks.pinned import pinned
-from benchmarks.realdata import BARS, REAL_DATA
 from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
+from tests.support.pinned import pinned
+from tests.support.realdata import BARS, REAL_DATA
 
 RECORDED = HERE / "recorded.json"
 WITH_PANDAS = HERE.parent / ".venv-crosscheck/bin/python"

@@ -1,4 +1,4 @@
-"""Train the voter `finance` on the training split of the headlines in `benchmarks/labelled.py`.
+"""Train the voter `finance` on the training split of the headlines in `tests/support/connectors/labelled.py`.
 
 The model is a multinomial logistic regression with an L2 penalty, solved with L-BFGS (Liu and Nocedal 1989) far beyond
 the stored precision of the weights, so that every machine writes the same file. Run it from the repository's root:
@@ -17,11 +17,11 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from benchmarks.labelled import CLASSES, Labelled, headlines, leaning
 from quorum.connectors.voters.finance import model
 from quorum.connectors.voters.finance.features import features
 from quorum.connectors.voters.linear import BIAS, UNIT, Curve, Weights, score_by
 from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
+from tests.support.connectors.labelled import CLASSES, Labelled, headlines, leaning
 
 FILE = Path(model.__file__).with_name(model.WEIGHTS)
 LEAST_TEXTS = 3

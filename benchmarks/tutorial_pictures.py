@@ -13,10 +13,10 @@ from pathlib import Path
 from playwright.sync_api import Page
 from plotly.io import to_html
 
-from tests.browser.browsing import chromium, new_page, wait_until_drawn
-from tests.patience import wait_for
-from tests.tutorials import tutorials
-from tests.tutorials.reader import Reader
+from tests.support.browser.browsing import chromium, new_page, wait_until_drawn
+from tests.support.patience import wait_for
+from tests.support.tutorials import tutorials
+from tests.support.tutorials.reader import Reader
 
 FOLDER = Path(__file__).parents[1] / "docs/img/tutorials"
 TUTORIALS = {each.__name__: each for each in (tutorials.notebook, tutorials.ticker, tutorials.paper, tutorials.kafka)}

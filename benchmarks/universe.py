@@ -24,13 +24,13 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from benchmarks.pinned import pinned
 from quorum.agents.common.calendar import calendar_of
 from quorum.archive.layout import SCHEMAS, encoded
 from quorum.archive.yearly_files import shared_file
 from quorum.connectors.files.calendars import stored
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.hours import TradingHours
+from tests.support.pinned import pinned
 
 HERE = Path(__file__).parent
 PEERS, QUORUM = HERE.parent / ".venv-peers/bin/python", (sys.executable, "-P", "-m", "quorum.cli")

@@ -19,7 +19,6 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
-from benchmarks.pinned import pinned
 from quorum.agents.settings import started
 from quorum.agents.step import step
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
@@ -39,6 +38,7 @@ from quorum.streams.executor.driver import Driver
 from quorum.testkit.venue.faults import FAULTS, ONLY_ON, Fault
 from quorum.testkit.venue.server import Dialect, serve
 from quorum.testkit.venue.simulation import Simulation
+from tests.support.pinned import pinned
 
 START = 1_704_094_200 * NS_PER_S
 """07:30 UTC, half an hour before funding is paid."""

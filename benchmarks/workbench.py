@@ -17,8 +17,8 @@ from playwright.sync_api import Page, expect
 
 from benchmarks.chart import PROBE
 from quorum.api.security.credentials import SCOPES
-from tests.api.serving import serving
-from tests.browser.browsing import card, chromium, new_page, visit, wait_until_drawn
+from tests.support.api.serving import serving
+from tests.support.browser.browsing import card, chromium, new_page, visit, wait_until_drawn
 
 RUNS, ROUNDS = 1_000, 7
 

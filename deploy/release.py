@@ -60,7 +60,7 @@ def obstacle(version: str) -> str:
     ):
         return f"CHANGELOG.md has no heading `## {version} - YYYY-MM-DD`; add it"
     if not recording.exists():
-        return f"{recording} is missing; run `.venv/bin/python -m tests.upgrades.record HEAD` and commit it"
+        return f"{recording} is missing; run `.venv/bin/python -m tests.support.upgrades.record HEAD` and commit it"
     with zipfile.ZipFile(recording) as archive:
         recorded = archive.comment.decode()
     if changed := run("git", "diff", "--name-only", recorded, "HEAD", "--", ".", f":!{recording}").split():

@@ -14,25 +14,23 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from benchmarks.realdata import REAL_DATA
 from quorum.connectors.environment import VARIABLES, WITHHELD, keys_in
-from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
-from tests.tiers import sized
-
-MISSING_DATA = "missing data: "
+from tests.support.realdata import MISSING_DATA, REAL_DATA
+from tests.support.s3 import new_lake
+from tests.support.seaweedfs import NO_SEAWEEDFS, running_seaweedfs
+from tests.support.tiers import sized
 
 # No deadlines, so that a slow machine fails no test. `ci` draws the same examples on every run, so a failure can be
 # reproduced; HYPOTHESIS_PROFILE=deep draws new ones each time and saves failures in .hypothesis.
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("ci", UNTIMED, derandomize=True, database=None, max_examples=sized(40, nightly=100))
 settings.register_profile("deep", UNTIMED, max_examples=5_000)
-pytest.register_assert_rewrite("tests.reports.timeline.truth")
+pytest.register_assert_rewrite("tests.support.reports.timeline.truth")
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 if settings().derandomize:
     # Hypothesis also draws the literals of our imported modules. Examples would depend on which tests ran before.
@@ -140,11 +138,6 @@ def s3_server(request: pytest.FixtureRequest) -> str:
     return url
 
 
-def on_servers(*names: str) -> pytest.MarkDecorator:
-    """Return the mark that runs a test on these S3 servers; by default on moto and on SeaweedFS."""
-    return pytest.mark.parametrize("s3_server", names or ("moto", "seaweedfs"), indirect=True)
-
-
 @pytest.fixture(scope="session")
 def moto() -> Iterator[str]:
     """Run a double of AWS in this process and yield its URL."""
@@ -164,41 +157,11 @@ def s3_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> 
     return new_lake(s3_server, monkeypatch, tmp_path)
 
 
-def new_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
-    """Return `s3://BUCKET/lake` in a new bucket, with the environment that boto3 and the cache need."""
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
-        monkeypatch.delenv(name)
-    variables = {
-        "AWS_ENDPOINT_URL_S3": s3_server,
-        "AWS_ACCESS_KEY_ID": KEY_ID,
-        "AWS_SECRET_ACCESS_KEY": SECRET,
-        "AWS_REGION": "us-east-1",
-        "AWS_DEFAULT_REGION": "us-east-1",
-        "AWS_EC2_METADATA_DISABLED": "true",
-        "AWS_CONFIG_FILE": str(tmp_path / "none"),
-        "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "none"),
-        "QUORUM_CACHE_DIR": str(tmp_path / "cache"),
-    }
-    for name, value in variables.items():
-        monkeypatch.setenv(name, value)
-    bucket = f"test-{secrets.token_hex(4)}"
-    s3_client(s3_server).create_bucket(Bucket=bucket)
-    return f"s3://{bucket}/lake"
-
-
-def s3_client(url: str, **options: Any) -> Any:
-    """Return a plain S3 client, for changes and checks that bypass the store."""
-    from quorum.connectors.boto import new_session  # noqa: PLC0415 - as above
-
-    keys = {"aws_access_key_id": KEY_ID, "aws_secret_access_key": SECRET}
-    return new_session("us-east-1").client("s3", endpoint_url=url, **keys, **options)
-
-
 PROGRAMS = {
     "no browser: ": ("browser", "CHROMIUM"),
     NO_SEAWEEDFS: ("seaweedfs", "SEAWEEDFS"),
     "no model server: ": ("model servers", "LLAMA-SERVER OR OLLAMA"),
-    "not in QUORUM_CLONES": ("clones", "WHAT `python -m tests.clones` LISTS"),
+    "not in QUORUM_CLONES": ("clones", "WHAT `python -m tests.support.clones` LISTS"),
     "needs bash": ("bash", "BASH"),
     "signs with ssh-keygen": ("ssh", "SSH-KEYGEN"),
 }

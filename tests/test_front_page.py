@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from deploy.kafka.broker import free_port
-from tests.architecture.tree import ROOT
-from tests.installed import BLOCK, HINT, User, copy_of_the_clone, new_user
-from tests.patience import wait_for
+from tests.support.architecture.tree import ROOT
+from tests.support.installed import BLOCK, HINT, User, copy_of_the_clone, new_user
+from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow
 

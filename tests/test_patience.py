@@ -8,17 +8,18 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests import patience
-from tests.patience import cpu_limit
+from tests.support import patience
+from tests.support.patience import cpu_limit
 
 
 @pytest.fixture(params=[0.01, 10.0], ids=["fast machine", "slow machine"])
 def clock(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Return a processor's clock that stands still, except for the `jobs` that a test adds."""
-    clock = Mock(jobs=0, process_time=lambda: clock.jobs * request.param)
-    monkeypatch.setattr(patience, "time", clock)
+    time = Mock(jobs=0)
+    time.process_time = lambda: time.jobs * request.param
+    monkeypatch.setattr(patience, "time", time)
     monkeypatch.setattr(patience, "_reference_s", lambda: request.param)
-    return clock
+    return time
 
 
 def test_only_the_work_itself_counts_against_the_limit(clock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.architecture.tree import ROOT
-from tests.patience import wait_for
+from tests.support.architecture.tree import ROOT
+from tests.support.patience import wait_for
 
 HANGING = """
 import pathlib, signal, subprocess, time
-from tests import timeouts
+from tests.support import timeouts
 
 timeouts.GRACE_S = {grace_s}
 signal.pthread_sigmask(signal.SIG_BLOCK, {blocked})
@@ -41,7 +41,16 @@ def test_stores(seaweedfs):
 def run_tests(folder: Path, source: str, *options: str) -> subprocess.CompletedProcess[str]:
     """Run a file of tests with the plugins, and without a tier."""
     (folder / "test_file.py").write_text(source)
-    plugins = ["-p", "tests.tiers", "-p", "tests.timeouts", "-p", "pytest_timeout", "-p", "xdist.plugin"]
+    plugins = [
+        "-p",
+        "tests.support.tiers",
+        "-p",
+        "tests.support.timeouts",
+        "-p",
+        "pytest_timeout",
+        "-p",
+        "xdist.plugin",
+    ]
     environment = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "QUORUM_TIER": ""}
     command = [sys.executable, "-m", "pytest", *plugins, *options]
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)

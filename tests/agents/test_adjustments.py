@@ -11,10 +11,10 @@ from quorum.reports.explain.evidence import Reason
 from quorum.reports.measures.trades import Trading
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, PositionAdjusted
-from tests.agents.answers import filled, wants
-from tests.agents.builders import BTC, clock, make_input
-from tests.agents.scene import cancels, kinds, only
-from tests.agents.trading import order_scene, orders_in
+from tests.support.agents.answers import filled, wants
+from tests.support.agents.builders import BTC, clock, make_input
+from tests.support.agents.scene import cancels, kinds, only
+from tests.support.agents.trading import order_scene, orders_in
 
 
 def adjusted(minutes: float, quantity: str, price: int = 0, order: str = "") -> PositionAdjusted:

@@ -14,8 +14,8 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, minutes_of, news, quote, trade, tweet
-from tests.agents.scene import Scene, all_of
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, minutes_of, news, quote, trade, tweet
+from tests.support.agents.scene import Scene, all_of
 
 OLD = "every word of it is new and unlike the others"
 

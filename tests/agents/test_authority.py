@@ -32,7 +32,7 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.signing import signed_part
-from tests.agents.builders import make_book, make_input
+from tests.support.agents.builders import make_book, make_input
 
 ANN, EVE = (Ed25519PrivateKey.from_private_bytes(bytes([n]) * 32) for n in (1, 2))
 

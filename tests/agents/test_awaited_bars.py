@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import filled, rejected
-from tests.agents.builders import BTC, at, bar, clock, pause, resume
-from tests.agents.scene import Scene, all_of
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import filled, rejected
+from tests.support.agents.builders import BTC, at, bar, clock, pause, resume
+from tests.support.agents.scene import Scene, all_of
+from tests.support.strategies.rules import rule_book, rule_file
 
 LISTINGS = ["A/USD@a", "A/USD@b", "B/USD@a", "B/USD@b"]
 

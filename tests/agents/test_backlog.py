@@ -14,10 +14,19 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import expired, filled, vote, wants
-from tests.agents.builders import BTC, at, backlog, bar, clock, confirm, make_book, resume, rules, tweet
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import fill_all, orders_in, rejection_of, risk_scene, scene_of, set_position, targets, working
+from tests.support.agents.answers import expired, filled, vote, wants
+from tests.support.agents.builders import BTC, at, backlog, bar, clock, confirm, make_book, resume, rules, tweet
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import (
+    fill_all,
+    orders_in,
+    rejection_of,
+    risk_scene,
+    scene_of,
+    set_position,
+    targets,
+    working,
+)
 
 
 def voted_scene(**sections: Any) -> Scene:

@@ -14,9 +14,9 @@ from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, Consen
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
-from tests.agents.answers import filled, no_verdict, verdict, wants
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, resume, target_book
-from tests.agents.scene import Scene, all_of, cancels, kinds, only
+from tests.support.agents.answers import filled, no_verdict, verdict, wants
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, resume, target_book
+from tests.support.agents.scene import Scene, all_of, cancels, kinds, only
 
 DAY = 1440
 

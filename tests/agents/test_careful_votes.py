@@ -14,10 +14,10 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, ETH, bar, clock, make_book
-from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.test_consensus import Kind, accuracies, answer, asked_scene, give_outcomes, settled, state_of
+from tests.support.agents.answers import no_verdict, verdict
+from tests.support.agents.builders import BTC, ETH, bar, clock, make_book
+from tests.support.agents.consensus import Kind, accuracies, answer, asked_scene, give_outcomes, settled, state_of
+from tests.support.agents.scene import Scene, all_of, kinds, only
 
 BY_ACCURACY = {"weights": "accuracy"}
 KINDS: list[Kind] = ["BUY", "SELL", "HOLD", "abstain", "fail"]

@@ -16,8 +16,8 @@ from quorum.agents.common.changes import (
     sharing_refusal,
 )
 from quorum.schemas.book.book import Book
-from tests.agents.builders import BTC, ETH, make_book
-from tests.streams.accounts import with_account
+from tests.support.agents.builders import BTC, ETH, make_book
+from tests.support.streams.accounts import with_account
 
 FREE = Decimal("1234.567")
 CLOSE = "set `closing: true` on it, wait until it is closed, and then"

@@ -11,10 +11,10 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import wants
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, decline, kill, pause, rules, trade
-from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.trading import orders_in, refuse_all, rejection_of, risk_scene, set_position
+from tests.support.agents.answers import wants
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, confirm, decline, kill, pause, rules, trade
+from tests.support.agents.scene import Scene, all_of, kinds, only
+from tests.support.agents.trading import orders_in, refuse_all, rejection_of, risk_scene, set_position
 
 
 def confirm_scene(*instruments: str, **risk: Any) -> Scene:

@@ -2,112 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from itertools import permutations, product
-from typing import Any, Literal
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.accuracy import Accuracy, weights_of
-from quorum.agents.common.seen import SeenEntries
+from quorum.agents.common.accuracy import weights_of
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus import tally
-from quorum.agents.settings import started
-from quorum.agents.state.voting import OutcomesState
-from quorum.schemas.base import Event
-from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed
 from quorum.schemas.events.verdicts import (
-    VerdictFailed,
-    VerdictGiven,
     VerdictRequested,
 )
-from tests.agents.answers import as_logged, no_verdict, verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input
-from tests.agents.scene import Scene, all_of, kinds, only
-
-Kind = Literal["BUY", "SELL", "HOLD", "abstain", "fail", "silent"]
-Outcome = tuple[str, str] | None
-"""Outcome of a question: an action and "agreed" or "fallback", or a reason and "failed". None if it is open."""
-
-
-def asked_scene(
-    models: int = 3, agree: int = 2, outcomes: Sequence[tuple[int, int]] = (), **sections: Any
-) -> tuple[Scene, list[VerdictRequested]]:
-    """Return a scene and the requests of its first question, asked at minute 15 with 30 seconds to answer.
-
-    `outcomes` are the hits and misses measured for each model before that.
-    """
-    consensus = {"agree": agree, **sections.pop("consensus", {})}
-    scene = Scene(make_book(models=models, consensus=consensus, **sections))
-    give_outcomes(scene, outcomes)
-    scene.send(clock(0), bar(14, 100.0))
-    return scene, all_of(VerdictRequested, scene.send(clock(15)))
-
-
-def measured(outcomes: Sequence[tuple[int, int]], confidence: float = 0.5) -> Iterator[OutcomeMeasured]:
-    """Yield measured outcomes for each model, from its numbers of hits and misses."""
-    for i, (hits, misses) in enumerate(outcomes):
-        for n in range(hits + misses):
-            yield make_input(
-                OutcomeMeasured,
-                1,
-                BTC,
-                instrument=BTC,
-                prediction=f"p{i}-{n}-{confidence}",
-                model=f"m{i}",
-                action="BUY",
-                confidence=confidence,
-                horizon_ms=60_000,
-                return_pct=0.1,
-                correct=n < hits,
-            )
-
-
-def accuracies(outcomes: Sequence[tuple[int, int]]) -> dict[str, Accuracy]:
-    """Return each model's accuracy, counted as the vote counts it."""
-    records: dict[str, Accuracy] = {}
-    for outcome in measured(outcomes):
-        records.setdefault(outcome.model, Accuracy()).add(outcome)
-    return records
-
-
-def give_outcomes(scene: Scene, outcomes: Sequence[tuple[int, int]], confidence: float = 0.5) -> None:
-    """Add hits and misses to each model's record."""
-    for outcome in measured(outcomes, confidence):
-        scene.desk.voting.consensus.accuracy.setdefault(outcome.model, Accuracy()).add(outcome)
-
-
-def state_of(scene: Scene) -> bytes:
-    """Return the desk's state without its place in the journal, and without the predictions that it only measures."""
-    desk = started(scene.desk.book)
-    desk.restore(scene.snapshot())
-    desk.now = desk.seq = desk.due = 0
-    desk.cause, desk.seen, desk.voting.outcomes = "", SeenEntries(), OutcomesState()
-    return desk.snapshot()
+from tests.support.agents.answers import as_logged, no_verdict, verdict
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book
+from tests.support.agents.consensus import (
+    Kind,
+    Outcome,
+    accuracies,
+    answer,
+    asked_scene,
+    settled,
+    state_of,
+)
+from tests.support.agents.scene import Scene, all_of, kinds, only
 
 
 def open_questions(scene: Scene) -> int:
     return len(scene.desk.voting.consensus.open)
-
-
-def answer(request: VerdictRequested, kind: Kind) -> VerdictGiven | VerdictFailed:
-    if kind == "fail":
-        return no_verdict(request)
-    return verdict(request, "HOLD", confidence=0.0) if kind == "abstain" else verdict(request, kind)
-
-
-def settled(answers: Sequence[Event]) -> Outcome:
-    """Return the outcome of the question that these events settle, or None if they settle none."""
-    found = [event for event in answers if isinstance(event, ConsensusReached | ConsensusFailed)]
-    assert len(found) <= 1
-    for event in found:
-        if isinstance(event, ConsensusReached):
-            return event.action, "fallback" if event.fallback else "agreed"
-        return event.reason, "failed"
-    return None
 
 
 # k of n votes

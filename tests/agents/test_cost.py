@@ -11,10 +11,10 @@ import pytest
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.targets import Leg, Levels, Target, Unit
-from tests.agents.answers import accepted, canceled, filled, stated, vote
-from tests.agents.builders import bar
-from tests.agents.scene import all_of, tick_of
-from tests.agents.test_running import WIDE, Stage
+from tests.support.agents.answers import accepted, canceled, filled, stated, vote
+from tests.support.agents.builders import bar
+from tests.support.agents.running import WIDE, Stage
+from tests.support.agents.scene import all_of, tick_of
 
 RISK = WIDE | {"order_pct": 0.5, "max_orders_per_day": 10_000}
 MOST_CALLS_PER_TRADE = 580

@@ -11,17 +11,11 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
-from tests.agents.answers import wants
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause
-from tests.agents.scene import Scene, only
-from tests.agents.trading import fill_all, orders_in, risk_scene
-
-NEAR, FAR = "ESH@cme", "ESM@cme"
-
-
-def future(name: str, minutes: int, **more: Any) -> dict[str, Any]:
-    expiry = f"{datetime.fromtimestamp(at(minutes) // NS_PER_S, UTC):%FT%TZ}"
-    return {"id": name, "kind": "future", "expiry": expiry, "close_before_expiry_min": 10, "multiplier": 50} | more
+from tests.support.agents.answers import wants
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, pause
+from tests.support.agents.derivatives import FAR, NEAR, future
+from tests.support.agents.scene import Scene, only
+from tests.support.agents.trading import fill_all, orders_in, risk_scene
 
 
 def long_in_the_near_contract(far_step: float = 1.0, far_bars: int = 20) -> Scene:

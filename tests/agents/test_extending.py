@@ -21,12 +21,12 @@ from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
-from tests.agents.answers import filled, wants
-from tests.agents.builders import BTC, ETH, bar, make_book, make_input
-from tests.agents.scenarios.test_breaker_table import Stage
-from tests.agents.scenarios.test_exits import Position
-from tests.agents.scene import all_of, only
-from tests.architecture.tree import ROOT
+from tests.support.agents.answers import filled, wants
+from tests.support.agents.breakers import Stage
+from tests.support.agents.builders import BTC, ETH, bar, make_book, make_input
+from tests.support.agents.position import Position
+from tests.support.agents.scene import all_of, only
+from tests.support.architecture.tree import ROOT
 
 EXAMPLE = re.compile(r"```python\n# (\S+\.py)(?:, in (\w+))?\n(.*?)```", re.DOTALL)
 

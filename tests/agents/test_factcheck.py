@@ -12,8 +12,8 @@ from quorum.agents.ingestion.texts import MAX_REMEMBERED
 from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
-from tests.agents.builders import BTC, ETH, clock, make_book, news, tweet
-from tests.agents.scene import Scene, only
+from tests.support.agents.builders import BTC, ETH, clock, make_book, news, tweet
+from tests.support.agents.scene import Scene, only
 
 ANSWERS = (NewsVetted, NewsDiscarded, NewsFlagged)
 

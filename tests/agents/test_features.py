@@ -33,9 +33,9 @@ from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.verdicts import PricePart
 from quorum.strategies.host.host import Host
-from tests.agents.builders import BTC, ETH, T0, at, bar, make_book, make_input, quote, trade, tweet
-from tests.agents.markets import Market, frame_of
-from tests.agents.scene import Scene
+from tests.support.agents.builders import BTC, ETH, T0, at, bar, make_book, make_input, quote, trade, tweet
+from tests.support.agents.markets import Market, frame_of
+from tests.support.agents.scene import Scene
 
 ROOT = Path(__file__).parents[2]
 FAST, SLOW, RSI, ATR, DECAY = 3, 5, 4, 6, 0.9

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_S, Event
-from tests.agents.builders import BTC, ETH, bar, quote, trade
+from tests.support.agents.builders import BTC, ETH, bar, quote, trade
 
 INSTRUMENTS = (BTC, ETH)
 NUMBERS = st.integers(0, 2**63 - 1)

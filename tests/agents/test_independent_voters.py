@@ -21,9 +21,9 @@ from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import PricePart, PromptPart, QuestionAsked, VerdictRequested
 from quorum.schemas.prompts import LINES, SLOTS
 from quorum.schemas.voter_inputs import input_of, prompt_for
-from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, tweet
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.answers import no_verdict, verdict
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, tweet
+from tests.support.agents.scene import Scene, all_of, only
 
 MODEL = {"kind": "openai", "model_id": "gpt-4o-mini"}
 SPECIALISTS = {"inputs": ["news"], "role": "Doubt\n---\nrumours."}, {"inputs": ["chart"]}, {"inputs": ["fundamentals"]}

@@ -11,10 +11,10 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, rejected, wants
-from tests.agents.builders import BTC, ETH, bar, clock, minutes_of, resume
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import enter, leave, order_scene, refuse_all
+from tests.support.agents.answers import filled, rejected, wants
+from tests.support.agents.builders import BTC, ETH, bar, clock, minutes_of, resume
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import enter, leave, order_scene, refuse_all
 
 
 def unknown_order(_: Scene, key: str = BTC) -> Event:

@@ -7,9 +7,9 @@ from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.targets import Leg, Target
-from tests.agents.answers import stated
-from tests.agents.builders import BTC, ETH, at, bar, target_book
-from tests.agents.scene import all_of, journaled, tick_of
+from tests.support.agents.answers import stated
+from tests.support.agents.builders import BTC, ETH, at, bar, target_book
+from tests.support.agents.scene import all_of, journaled, tick_of
 
 
 def test_an_instrument_waits_only_for_the_answer_to_its_own_bar() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.agents.memory.search import Case, normal_tail, search
 from quorum.schemas.book.lessons import Conditions, LessonSettings
-from tests.agents.builders import at
+from tests.support.agents.builders import at
 
 Returns = Callable[[Random, int, Conditions], float]
 

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.agents.common.levels import plausible
 from quorum.schemas.events.verdicts import VerdictGiven
-from tests.agents.builders import BTC, make_input
+from tests.support.agents.builders import BTC, make_input
 
 PRICE, ATR = 100.0, 2.0
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Any
 
 import pytest
 from msgspec import msgpack
@@ -11,33 +10,37 @@ from msgspec.structs import replace
 
 from quorum.agents.running import locked_in
 from quorum.schemas.base import Event
-from quorum.schemas.events.control import BookResumed, TradeRequested, TradeWithdrawn, UnlockRequested
+from quorum.schemas.events.control import BookResumed, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.command_outcome import Outcome
-from tests.agents.answers import canceled, expired, filled
-from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, confirm, decline, kill, make_input, pause, rules
-from tests.agents.scene import Scene, all_of, cancels, kinds, only
-from tests.agents.trading import RISING, fill_all, orders_in, risk_scene, scene_of, targets, working
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import canceled, expired, filled
+from tests.support.agents.builders import (
+    BTC,
+    ETH,
+    at,
+    backlog,
+    bar,
+    clock,
+    confirm,
+    decline,
+    kill,
+    make_input,
+    pause,
+    rules,
+)
+from tests.support.agents.manual import request, unlock
+from tests.support.agents.scene import Scene, all_of, cancels, kinds, only
+from tests.support.agents.trading import RISING, fill_all, orders_in, risk_scene, scene_of, targets, working
+from tests.support.strategies.rules import rule_book, rule_file
 
-STOPS = {"long": 90.0, "short": 120.0, "flat": None}
 TURN = [99.0, 97.0, 95.0]
-
-
-def request(minutes: float, target: str, **fields: Any) -> TradeRequested:
-    terms = {"instrument": BTC, "target": target, "stop_price": STOPS[target]} | fields
-    return make_input(TradeRequested, minutes, "book", operator="ann", **terms)
 
 
 def withdrawal(minutes: float, request: str) -> TradeWithdrawn:
     return make_input(TradeWithdrawn, minutes, "book", operator="ann", request=request)
-
-
-def unlock(minutes: float, instrument: str = BTC) -> UnlockRequested:
-    return make_input(UnlockRequested, minutes, "book", operator="ann", instrument=instrument)
 
 
 def long_by_strategy() -> Scene:

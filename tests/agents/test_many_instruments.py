@@ -7,9 +7,9 @@ import pytest
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.streams.ops.changes import change_request
-from tests.agents.builders import kill, make_book
-from tests.agents.scene import all_of
-from tests.agents.test_running import WIDE, Stage
+from tests.support.agents.builders import kill, make_book
+from tests.support.agents.running import WIDE, Stage
+from tests.support.agents.scene import all_of
 
 NAMES = tuple(f"N{n}/USD@x" for n in range(3_000))
 

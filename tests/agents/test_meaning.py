@@ -18,9 +18,9 @@ from quorum.agents.text.similarity import similar, sketch
 from quorum.agents.text.table import DIMENSIONS, table
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import NewsVetted
-from tests.agents.builders import news, tweet
-from tests.agents.scene import kinds
-from tests.agents.test_defences import answers, fate, scene_of
+from tests.support.agents.builders import news, tweet
+from tests.support.agents.defences import answers, fate, scene_of
+from tests.support.agents.scene import kinds
 
 STORY, RETOLD = "China bans cryptocurrency mining", "Chinese ban hits crypto miners"
 ETF = "SEC approves the first spot Bitcoin ETF for trading"

@@ -24,10 +24,10 @@ from quorum.schemas.events.execution import (
     OrderRequested,
 )
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, canceled, expired, filled, rejected, wants
-from tests.agents.builders import BTC, ETH, bar, kill, pause, rules
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import enter, order_scene, working
+from tests.support.agents.answers import accepted, canceled, expired, filled, rejected, wants
+from tests.support.agents.builders import BTC, ETH, bar, kill, pause, rules
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import enter, order_scene, working
 
 VENUE = (OrderAccepted, OrderRejected, OrderFilled, OrderCanceled, OrderExpired)
 OPEN: tuple[Status, ...] = ("requested", "accepted", "partly_filled")

@@ -14,9 +14,9 @@ from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import no_verdict, verdict, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, quote, trade
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.answers import no_verdict, verdict, vote
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, quote, trade
+from tests.support.agents.scene import Scene, all_of, only
 
 MINUTE_MS = NS_PER_MIN // NS_PER_MS
 

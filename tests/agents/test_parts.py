@@ -26,9 +26,9 @@ from quorum.schemas.events.market import BarClosed, SeriesPublished
 from quorum.schemas.events.parts import CandlesPart, ValuePart
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, QuestionAsked
 from quorum.storage.warm_up_events import History, bar_tables
-from tests.agents.answers import filled, verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.answers import filled, verdict
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
+from tests.support.agents.scene import Scene, all_of, only
 
 P = TypeVar("P")
 MORE = (

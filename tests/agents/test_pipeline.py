@@ -8,10 +8,10 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, resume, target_book, trade
-from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.trading import set_position
+from tests.support.agents.answers import verdict
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, resume, target_book, trade
+from tests.support.agents.scene import Scene, all_of, kinds, only
+from tests.support.agents.trading import set_position
 
 
 def two_at_once(**sections: Any) -> list[Event]:

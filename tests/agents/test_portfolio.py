@@ -15,8 +15,8 @@ from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, trade
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, trade
+from tests.support.agents.scene import Scene, all_of, only
 
 MULTIPLIERS = {BTC: "1", ETH: "50"}
 CENT = Fraction(1, 100)

@@ -15,8 +15,8 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.control import TextAccepted
 from quorum.schemas.events.decisions import NewsFlagged, NewsVetted
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
-from tests.agents.builders import at, bar, clock, make_book, make_input, news
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.builders import at, bar, clock, make_book, make_input, news
+from tests.support.agents.scene import Scene, all_of, only
 
 ACME, HOAX = "ACM@file", "Acme shares plunge 20%"
 

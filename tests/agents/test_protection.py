@@ -13,10 +13,10 @@ from quorum.agents.running import outstanding_in
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, canceled, expired, filled, rejected, wants
-from tests.agents.builders import BTC, ETH, clock, minutes_of, pause
-from tests.agents.scene import Scene, all_of, cancels, kinds, only
-from tests.agents.trading import (
+from tests.support.agents.answers import accepted, canceled, expired, filled, rejected, wants
+from tests.support.agents.builders import BTC, ETH, clock, minutes_of, pause
+from tests.support.agents.scene import Scene, all_of, cancels, kinds, only
+from tests.support.agents.trading import (
     enter,
     fill_all,
     leave,

@@ -10,9 +10,9 @@ from typing import Any
 from quorum.agents.step import step
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import verdict
-from tests.agents.builders import bar, clock, make_book, tweet
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.answers import verdict
+from tests.support.agents.builders import bar, clock, make_book, tweet
+from tests.support.agents.scene import Scene, all_of, only
 
 
 class Lines:

@@ -10,8 +10,8 @@ import pytest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import canceled, filled, vote
-from tests.agents.builders import (
+from tests.support.agents.answers import canceled, filled, vote
+from tests.support.agents.builders import (
     BTC,
     ETH,
     at,
@@ -25,8 +25,8 @@ from tests.agents.builders import (
     resume,
     rules,
 )
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import RISING, fill_all, orders_in, refuse_all, scene_of, targets
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import RISING, fill_all, orders_in, refuse_all, scene_of, targets
 
 MODES = ("consensus", "override", "advisory")
 HOUR = 60

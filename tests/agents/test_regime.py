@@ -7,8 +7,8 @@ from itertools import accumulate
 import pytest
 
 from quorum.agents.ingestion.indicators import regime_of
-from tests.agents.builders import make_book
-from tests.agents.scene import Scene
+from tests.support.agents.builders import make_book
+from tests.support.agents.scene import Scene
 
 SIDEWAYS = [1, -1] * 60
 

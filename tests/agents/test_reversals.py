@@ -10,10 +10,10 @@ from quorum.agents.common.sizing import SIDE_OF
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import canceled, filled, wants
-from tests.agents.builders import BTC, bar, kill, pause
-from tests.agents.scene import all_of, cancels, kinds, only
-from tests.agents.trading import fill_all, orders_in, risk_scene, set_position, targets
+from tests.support.agents.answers import canceled, filled, wants
+from tests.support.agents.builders import BTC, bar, kill, pause
+from tests.support.agents.scene import all_of, cancels, kinds, only
+from tests.support.agents.trading import fill_all, orders_in, risk_scene, set_position, targets
 
 SIDES = [("long", "short"), ("short", "long")]
 CLOSING = {"long": "sell", "short": "buy"}

@@ -15,8 +15,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Clamp, ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, rejected, vote, wants
-from tests.agents.builders import (
+from tests.support.agents.answers import filled, rejected, vote, wants
+from tests.support.agents.builders import (
     BTC,
     ETH,
     bar,
@@ -29,8 +29,8 @@ from tests.agents.builders import (
     rules,
     target_book,
 )
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import (
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import (
     LOOSE_LIMITS,
     abandon,
     fill_all,

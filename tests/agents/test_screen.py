@@ -12,9 +12,9 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, tweet
-from tests.agents.scene import Scene, all_of, kinds, only
+from tests.support.agents.answers import no_verdict, verdict
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, tweet
+from tests.support.agents.scene import Scene, all_of, kinds, only
 
 OUTSIDE = {"screen": "m2", "models": ["m0", "m1"]}
 VOTER = {"screen": "m2"}

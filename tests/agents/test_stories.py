@@ -5,8 +5,8 @@ from __future__ import annotations
 from quorum.connectors.models.prompts import render
 from quorum.schemas.base import Event
 from quorum.schemas.events.verdicts import PricePart, QuestionAsked, TextPart
-from tests.agents.builders import bar, clock, make_book, news
-from tests.agents.scene import Scene, only
+from tests.support.agents.builders import bar, clock, make_book, news
+from tests.support.agents.scene import Scene, only
 
 STORY = "JPMorgan to accept Bitcoin ETFs as loan collateral"
 RETOLD = "JPMorgan to let clients use spot Bitcoin ETFs as loan collateral"

@@ -15,10 +15,10 @@ from quorum.schemas.events.decisions import PositionWanted, TradeApproved, Trade
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import filled, no_verdict, rejected, verdict, vote, wants
-from tests.agents.builders import BTC, ETH, at, bar, clock, kill, make_book, resume
-from tests.agents.scene import Scene, all_of, cancels, kinds, only
-from tests.agents.trading import FALLING, RISING, fill_all, orders_in, rejection_of, scene_of, targets
+from tests.support.agents.answers import filled, no_verdict, rejected, verdict, vote, wants
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, kill, make_book, resume
+from tests.support.agents.scene import Scene, all_of, cancels, kinds, only
+from tests.support.agents.trading import FALLING, RISING, fill_all, orders_in, rejection_of, scene_of, targets
 
 # The rule, in full
 

@@ -2,38 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
+from tests.support.api.fixtures import book, client, run, server
 
-import httpx2
-import pytest
-
-from tests.api.serving import Server, serving
-from tests.cli.commands import quorum
-
-
-@pytest.fixture(scope="session")
-def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a week of the demo. Tests must not change it."""
-    out = tmp_path_factory.mktemp("served") / "demo"
-    result = quorum("demo", "--days=7", "--bar-min=1", "--fake-news", "--no-flash-crash", f"--out={out}")
-    assert result.code == 0, result
-    return out / "run"
-
-
-@pytest.fixture(scope="module")
-def server(run: Path) -> Iterator[Server]:
-    with serving(run) as running:
-        yield running
-
-
-@pytest.fixture(scope="module")
-def book(server: Server) -> str:
-    """The id of the served run."""
-    return server.sources.all()[0].id
-
-
-@pytest.fixture(scope="module")
-def client(server: Server) -> httpx2.Client:
-    """A program that may read and replay."""
-    return server.client("replay")
+__all__ = ["book", "client", "run", "server"]

@@ -18,8 +18,8 @@ from quorum.api.security.access import Rate
 from quorum.api.security.credentials import LINK_S, READ_ONLY, SCOPES, Credentials
 from quorum.api.served_books import Sources
 from quorum.schemas.errors import QuorumError
-from tests.api.serving import Server, serving
-from tests.patience import PATIENCE_S, is_reached, wait_for
+from tests.support.api.serving import Server, serving
+from tests.support.patience import PATIENCE_S, is_reached, wait_for
 
 ME, STREAM, COMMANDS = "/api/v1/me", "/api/v1/stream", "/api/v1/books/live:none/commands"
 KILL = {"command": "kill", "reason": "wrong prices"}

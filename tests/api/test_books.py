@@ -31,8 +31,8 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.rundir import RunDir
-from tests.api.serving import serving
-from tests.reports.timeline.truth import assert_equal, daily_profit
+from tests.support.api.serving import serving
+from tests.support.reports.timeline.truth import assert_equal, daily_profit
 
 
 def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:

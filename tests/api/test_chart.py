@@ -28,9 +28,9 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
-from tests.api.serving import serving
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.api.serving import serving
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 pytestmark = pytest.mark.slow
 BTC, DAYS, SPLIT = "BTC/USD@x", dates("2024-01-01", 200), 120

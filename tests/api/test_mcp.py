@@ -29,10 +29,10 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.storage.rundir import RunDir
-from tests.api.assistant import connected, in_process
-from tests.api.serving import Server
-from tests.cli.commands import ROOT, refusal
-from tests.patience import PATIENCE_S
+from tests.support.api.assistant import connected, in_process
+from tests.support.api.serving import Server
+from tests.support.cli.commands import ROOT, refusal
+from tests.support.patience import PATIENCE_S
 
 DOCS = (ROOT / "docs" / "reference/api.md").read_text()
 

@@ -15,9 +15,9 @@ import pytest
 
 from quorum.api.security.credentials import SCOPES
 from quorum.storage.book.demo import INSTRUMENT
-from tests.api.serving import Server, serving
-from tests.patience import PATIENCE_S
-from tests.tiers import sized
+from tests.support.api.serving import Server, serving
+from tests.support.patience import PATIENCE_S
+from tests.support.tiers import sized
 
 CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
 

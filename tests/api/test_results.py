@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from benchmarks.stubmodel import stub_model
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import trust
 from quorum.storage.atomic_folder import NewFolder
@@ -23,9 +22,10 @@ from quorum.storage.study import Study
 from quorum.storage.swept_books import SWEPT, SweptBooks
 from quorum.storage.trial_log import trial_log
 from quorum.strategies.library import library
-from tests.api.prices import daily_csv
-from tests.api.test_work import PAID, VOTING, Desk, desk, served
-from tests.cli.commands import quorum, refusal
+from tests.support.api.prices import daily_csv
+from tests.support.api.workbench import PAID, VOTING, Desk, desk, served
+from tests.support.cli.commands import quorum, refusal
+from tests.support.connectors.models.stubmodel import stub_model
 
 __all__ = ["desk", "served"]
 pytestmark = pytest.mark.slow

@@ -19,8 +19,8 @@ from quorum.api.served_books import Sources
 from quorum.api.server import listen
 from quorum.cli.main import EXTRAS
 from quorum.schemas.errors import KafkaError
-from tests.cli.commands import quorum, refusal
-from tests.patience import PATIENCE_S
+from tests.support.cli.commands import quorum, refusal
+from tests.support.patience import PATIENCE_S
 
 
 @pytest.fixture(autouse=True)

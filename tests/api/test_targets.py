@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -13,28 +12,21 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import httpx2
-import msgspec
 import pytest
-import yaml
 from msgspec.structs import replace
 
 from quorum.api.security.credentials import SCOPES
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.targets import TargetsStated
-from tests.api.serving import Server, serving
-from tests.embedded.rig import Rig, running
-from tests.patience import wait_for
+from tests.support.api.serving import Server, serving
+from tests.support.api.targets import BLOCKS, BOOK, COIN, URL
+from tests.support.embedded.rig import Rig, running
+from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow
 T = TypeVar("T")
-PAGE = (Path(__file__).parents[2] / "docs" / "guides/targets.md").read_text("utf-8")
-BLOCKS = dict(re.findall(r"```(\w+)\n(.*?)```", PAGE, re.DOTALL))
-BOOK = msgspec.convert(yaml.safe_load(BLOCKS["yaml"]), Book)
-COIN = BOOK.instruments[0].id
-URL = "/api/v1/books/live:mine/targets"
 
 
 @dataclass

@@ -21,8 +21,8 @@ from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.zones import DAY_S, HOUR_S
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 pytestmark = pytest.mark.slow
 ID, BAR_S, NEW_YORK = "X/USD@x", 1_800, ZoneInfo("America/New_York")

@@ -19,8 +19,8 @@ from quorum.api.routes import whatif
 from quorum.api.served_books import Source
 from quorum.replay.difference import child_process
 from quorum.schemas.book.code import Code
-from tests.api.serving import Server, serving
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.api.serving import Server, serving
+from tests.support.patience import PATIENCE_S, wait_for
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import pytest
 
 from quorum.cli.command_suggestions import GUESSES
 from quorum.cli.commands import ALIASES, COMMANDS, all_commands
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 SKIPPED = {"tests", "requirements", "build", "out", "runs", "site", "CHANGELOG.md"}
 SUFFIXES = {".md", ".py", ".yaml", ".yml", ".html", ".js", ".sh", ".tf", ".tpl", ".service", ".ipynb", ""}

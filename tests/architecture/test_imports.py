@@ -12,7 +12,7 @@ from importlib.metadata import packages_distributions
 
 import pytest
 
-from tests.architecture.tree import ROOT, Source, imports, linked, packages, parse, sources
+from tests.support.architecture.tree import ROOT, Source, imports, linked, packages, parse, sources
 
 PACKAGES = packages()
 UNSHIPPED = frozenset({"tests", "benchmarks", "examples"})
@@ -118,3 +118,22 @@ def test_detects_an_undeclared_import() -> None:
         "replay/x.py:1: click",
         "replay/x.py:4: pytest.skip",
     ]
+
+
+def borrowed_helpers(source: Source) -> list[str]:
+    """Return a test's imports from other tests, or from a benchmark unless it tests that."""
+    forbidden = ("tests.",) if source.path.startswith("tests/benchmarks/") else ("tests.", "benchmarks.")
+    names = ((line, name) for line, name in imports(source) if not name.startswith("tests.support."))
+    return [f"{source.path}:{line}: move {name} to tests/support" for line, name in names if name.startswith(forbidden)]
+
+
+@pytest.mark.slow
+def test_tests_share_only_what_is_in_the_support_package() -> None:
+    assert [found for source in sources("tests") for found in borrowed_helpers(source)] == []
+    elsewhere = (source.path for source in sources("tests") if not source.path.startswith("tests/support/"))
+    assert [path for path in elsewhere if not re.search(r"/(test_\w+|conftest)\.py$", path)] == []
+
+
+@pytest.mark.parametrize("text", ["from tests.agents.test_risk import x", "from benchmarks import speed"])
+def test_a_borrowed_helper_is_found(text: str) -> None:
+    assert borrowed_helpers(parse(text, "tests/cli/test_planted.py"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.architecture.tree import ROOT, packages
+from tests.support.architecture.tree import ROOT, packages
 
 LINK = re.compile(r"\]\((?!\w+:)([^)\s]+)\)")
 MENTION = re.compile(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?")

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from quorum.agents.state import memory, rollout, texts, trading, voting
-from tests.simulation.live import LiveHost
-from tests.simulation.options import mixed_options, scenario_with
+from tests.support.simulation.live import LiveHost
+from tests.support.simulation.options import mixed_options, scenario_with
 
 OWNED: dict[str, tuple[type, ...]] = {
     "ingestion": (trading.Market, texts.Texts, texts.SeenText, texts.ComparedText),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.architecture.tree import packages, sources
+from tests.support.architecture.tree import packages, sources
 
 UNIX_ONLY = re.compile(
     r"\b(?:import|from) (?:fcntl|resource|pwd|grp|termios)\b"

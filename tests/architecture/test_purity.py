@@ -6,13 +6,13 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.architecture.purity import (
+from tests.support.architecture.purity import (
     arithmetic_violations,
     call_violations,
     import_violations,
     set_order_violations,
 )
-from tests.architecture.tree import Source, parse, sources
+from tests.support.architecture.tree import Source, parse, sources
 
 Check = Callable[[Source], list[str]]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from quorum.connectors.alerts.message import KINDS
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 DOCS = ROOT / "docs"
 PAGES = {path.stem: path.read_text("utf-8") for path in (DOCS / "runbook").glob("*.md")}

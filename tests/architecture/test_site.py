@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 
 def test_every_page_is_in_the_navigation_once() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.cli.commands import COMMANDS
 from quorum.replay.code_version import this_software
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 SLOW = frozenset("jinja2 msgspec numba numpy pandas plotly pyarrow rich yaml".split())
 """Packages that are slow to import."""

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.architecture.tree import ROOT, tracked_files
+from tests.support.architecture.tree import ROOT, tracked_files
 
 REGISTRY = re.compile(
     r"https?://[^\s\"]*(?:/simple\b|/packages/[0-9a-f]{2}/|/-/[^\s\"]*[.]tgz|maven2/|/debian/pool)"

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from benchmarks.accuracy import SETS, Found, drawn, readers
-from benchmarks.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
 from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
-from tests.tiers import sampled
+from tests.support.connectors.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
+from tests.support.tiers import sampled
 
 
 def test_macro_f1_is_the_mean_of_the_three_classes() -> None:

@@ -9,8 +9,6 @@ from typing import Any
 
 import pytest
 
-from benchmarks.fault_count import differing, wrong_positions
-from benchmarks.fault_kinds import disturbed
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
@@ -19,6 +17,8 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import Action, VerdictGiven
 from quorum.schemas.topics import TARGETS, VERDICTS
 from quorum.storage.book.files import load_book
+from tests.support.integration.fault_count import differing, wrong_positions
+from tests.support.integration.fault_kinds import disturbed
 
 pytestmark = pytest.mark.nightly
 T0 = 1_700_000_000_000_000_000

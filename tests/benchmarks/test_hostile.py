@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from benchmarks import hostile
-from tests.simulation import harness
-from tests.simulation.accounts import Violation
+from tests.support.simulation import harness
+from tests.support.simulation.accounts import Violation
 
 pytestmark = pytest.mark.nightly
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from benchmarks.universe import fills_of, write_market
-from tests.cli.commands import quorum
+from tests.support.cli.commands import quorum
 
 
 def test_the_best_tenth_is_bought_after_half_a_year_and_then_every_month(tmp_path: Path) -> None:

@@ -15,12 +15,12 @@ from playwright.sync_api import Page, expect
 from quorum.display.formats import number
 from quorum.reports.pages.outputs import finish
 from quorum.storage.study import Study, StudyRow
-from tests.api.serving import Server, serving
-from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.replay.fake_run import START, FakeRun, book_of
-from tests.tiers import sized
+from tests.support.api.serving import Server, serving
+from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.replay.fake_run import START, FakeRun, book_of
+from tests.support.tiers import sized
 
 IDS = "TOY/USD@x", "ALT/USD@x"
 START_S, BAR_S, BARS = 1_709_251_200, 900, 288

@@ -19,10 +19,10 @@ from quorum.research.experiments.sweep_runner import write_sweep_page
 from quorum.research.gap.chain import Gap, Link, Part
 from quorum.research.gap.page import write_gap
 from quorum.schemas.book.parse import Scalar
-from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, press, wait_until_drawn
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, write_book
-from tests.replay.fake_run import book_of
+from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, press, wait_until_drawn
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, write_book
+from tests.support.replay.fake_run import book_of
 
 TOY = "TOY/USD@x"
 

@@ -19,13 +19,13 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFilled
 from quorum.schemas.events.market import QuoteTicked
-from tests.agents.builders import BTC, make_book
-from tests.api.serving import serving
-from tests.browser.browsing import PHONE, card, let_commands_wait, press, visit
-from tests.cli.commands import EXAMPLES, quorum
-from tests.embedded.rig import BOOK, Rig, running
-from tests.embedded.test_paper import arguments, await_entries, entries
-from tests.patience import wait_for
+from tests.support.agents.builders import BTC, make_book
+from tests.support.api.serving import serving
+from tests.support.browser.browsing import PHONE, card, let_commands_wait, press, visit
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.embedded.paper import arguments, await_entries, entries
+from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.patience import wait_for
 
 COINS = "BTC/USDT@testvenue", "ETH/USDT@testvenue"
 LIMITS = {"max_order_notional": 100, "max_position_notional": 100, "max_orders_per_day": 20, "max_daily_loss": 10}

@@ -16,10 +16,10 @@ from playwright.sync_api import Page, expect
 from quorum.display.formats import MINUS
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.storage.rundir import RunDir
-from tests.api.serving import Server, serving
-from tests.browser.browsing import assert_accessible, card, press, tile, visit, wait_until_drawn
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_text, write_book
+from tests.support.api.serving import Server, serving
+from tests.support.browser.browsing import assert_accessible, card, press, tile, visit, wait_until_drawn
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_text, write_book
 
 IDS = "TOY/USD@x", "ALT/USD@x"
 ROWS = {

@@ -14,8 +14,17 @@ from playwright.sync_api import Error, Page, expect
 
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.rundir import RunDir
-from tests.api.serving import Server
-from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, tile, visit, wait_until_drawn
+from tests.support.api.serving import Server
+from tests.support.browser.browsing import (
+    DEFUSED,
+    HOSTILE,
+    assert_accessible,
+    card,
+    press,
+    tile,
+    visit,
+    wait_until_drawn,
+)
 
 
 @pytest.fixture

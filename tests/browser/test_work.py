@@ -17,13 +17,13 @@ from quorum.api.security.credentials import USUAL
 from quorum.connectors.extras import not_installed
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
-from tests.api.prices import daily_csv
-from tests.api.serving import serving
-from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
-from tests.cli.commands import EXAMPLES, quorum
-from tests.cli.tickers import sources
-from tests.patience import wait_for
-from tests.tiers import sampled
+from tests.support.api.prices import daily_csv
+from tests.support.api.serving import serving
+from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.cli.tickers import sources
+from tests.support.patience import wait_for
+from tests.support.tiers import sampled
 
 FILE = "text => { const data = new DataTransfer(); data.items.add(new File([text], 'TOY.csv')); return data; }"
 
@@ -260,7 +260,7 @@ def test_a_sweep_shows_its_progress_and_is_canceled(toy: Page, tmp_path: Path, m
 def test_a_ticker_becomes_a_run_with_and_without_voters(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    imitated = "from tests.cli.tickers import prices, stocks; stocks._from_yahoo = prices"
+    imitated = "from tests.support.cli.tickers import prices, stocks; stocks._from_yahoo = prices"
     with sources(tmp_path, monkeypatch) as services:
         run_jobs_after(imitated, tmp_path, monkeypatch)
         page.get_by_label("Ticker", exact=True).fill("nvda")

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from quorum.replay.provenance import this_provenance
-from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
-from tests.cli.markets import dates, import_text, write_book
-from tests.tiers import sampled
+from tests.support.cli.commands import EXAMPLES, SESSION, quorum, refusal
+from tests.support.cli.markets import dates, import_text, write_book
+from tests.support.tiers import sampled
 
 
 @pytest.fixture

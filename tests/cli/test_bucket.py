@@ -10,9 +10,9 @@ import pytest
 
 from quorum.connectors.store.policy import Policy
 from quorum.connectors.store.s3 import S3Store
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.conftest import on_servers
-from tests.tiers import sized
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.s3 import on_servers
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 DAY = ("--to", "2024-01-02")

@@ -10,8 +10,8 @@ import pytest
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum, refusal
-from tests.replay.plausible import plausible
+from tests.support.cli.commands import quorum, refusal
+from tests.support.replay.plausible import plausible
 
 BTC = "BTC/USDT@x"
 

@@ -12,9 +12,9 @@ from quorum.cli.venue.conformance import print_findings
 from quorum.schemas.errors import QuorumError
 from quorum.testkit.conformance.requirements import judge
 from quorum.testkit.conformance.supervised import Supervised
-from tests.cli.commands import EXAMPLES, refusal
-from tests.patience import wait_for
-from tests.streams.executors import CancelsWhatIsFilled, Forgets, Honest, Unreadable, played_to
+from tests.support.cli.commands import EXAMPLES, refusal
+from tests.support.patience import wait_for
+from tests.support.streams.executors import CancelsWhatIsFilled, Forgets, Honest, Unreadable, played_to
 
 BOOK = EXAMPLES / "btc.yaml"
 

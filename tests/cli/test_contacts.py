@@ -12,7 +12,7 @@ from quorum.connectors.store import s3
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import SESSION, CommandResult, quorum
+from tests.support.cli.commands import SESSION, CommandResult, quorum
 
 BUCKET = "s3://somebody-elses/archive"
 

@@ -21,9 +21,9 @@ from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused
 from quorum.streams.ops.command_outcome import Outcome
-from tests.agents.builders import BTC, at
-from tests.cli.commands import ROOT, quorum, refusal
-from tests.streams.test_overview import event
+from tests.support.agents.builders import BTC, at
+from tests.support.cli.commands import ROOT, quorum, refusal
+from tests.support.streams.overview import event
 
 
 def test_an_open_confirmation_shows_side_size_notional_and_expiry() -> None:

@@ -10,8 +10,8 @@ import pytest
 from quorum.archive.layout import write
 from quorum.cli.data.check import series_name
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.replay.archives import BTC, DAY, archive, bar, table
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.replay.archives import BTC, DAY, archive, bar, table
 
 HOSTILE = "<script>alert(1)</script>[red]@x"
 

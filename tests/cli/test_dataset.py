@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.commands import SESSION, quorum, refusal
+from tests.support.cli.commands import SESSION, quorum, refusal
 
 
 def test_export_reports_the_number_of_examples_per_file(tmp_path: Path) -> None:

@@ -13,8 +13,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.zones import day_of
 from quorum.storage.rundir import RunDir
-from tests.cli.markets import dates, import_bars, summary_of
-from tests.streams.accounts import LIMITS
+from tests.support.cli.markets import dates, import_bars, summary_of
+from tests.support.streams.accounts import LIMITS
 
 A, B = "A/USD@x", "B/USD@x"
 RULE = "from quorum import LONG, SHORT, rule\n@rule\ndef wanted(bar, last):\n    return {}\n"

@@ -10,12 +10,12 @@ import pyarrow.parquet as pq
 import pytest
 from typer.testing import CliRunner, Result
 
-from benchmarks.stubmodel import stub_model
 from examples import make_sample
 from quorum.cli.main import app
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import load_book
-from tests.cli.commands import quorum, refusal
+from tests.support.cli.commands import quorum, refusal
+from tests.support.connectors.models.stubmodel import stub_model
 
 EXAMPLES = Path(make_sample.__file__).parent
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cli.commands import ROOT, quorum, refusal
+from tests.support.cli.commands import ROOT, quorum, refusal
 
 
 def test_each_folder_is_written_on_its_own(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import pytest
 from quorum.cli.main import EXTRAS
 from quorum.connectors.extras import install_command
 from quorum.streams.embedded.store import books_folder
-from tests.cli.commands import quorum
+from tests.support.cli.commands import quorum
 
 ROOT = Path(__file__).parents[2]
 RUN = "import sys; sys.modules[{module!r}] = None; from quorum.cli.main import run; run()"

@@ -11,16 +11,16 @@ from typing import Any
 import pytest
 import yaml
 
-from benchmarks.pinned import pinned
 from quorum.connectors.models import client
 from quorum.replay.cassette import ask_models
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
 from quorum.storage.cassette import read_cassette
-from tests.cli.commands import CommandResult, quorum
-from tests.connectors.models.faults import GOOD
-from tests.connectors.models.servers import ChatWire, Server, made, serving
-from tests.patience import PATIENCE_S
-from tests.replay.archives import BTC, archive, bar
+from tests.support.cli.commands import CommandResult, quorum
+from tests.support.connectors.models.faults import GOOD
+from tests.support.connectors.models.servers import ChatWire, Server, made, serving
+from tests.support.patience import PATIENCE_S
+from tests.support.pinned import pinned
+from tests.support.replay.archives import BTC, archive, bar
 
 pytestmark = pytest.mark.slow
 WIRE = ChatWire()

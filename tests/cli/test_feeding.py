@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.commands import refusal
+from tests.support.cli.commands import refusal
 
 TWO = """feeds:
   a: {kind: exchange, exchange: kraken, symbols: [BTC/USD]}

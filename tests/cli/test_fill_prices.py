@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 
 from quorum.replay.exchange import costs
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 
 STOCK = "AAA/USD@file"
 IN_AND_OUT = "FLAT if last else LONG"

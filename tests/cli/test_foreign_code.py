@@ -16,10 +16,10 @@ from quorum.research.experiments.result_store import Store
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.study import BACKTESTS
 from quorum.strategies.confined_process import confined
-from tests.cli.commands import EXAMPLES, quorum
-from tests.patience import PATIENCE_S
-from tests.strategies.models import BTC, write_model
-from tests.strategies.rules import rule_file
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.patience import PATIENCE_S
+from tests.support.strategies.models import BTC, write_model
+from tests.support.strategies.rules import rule_file
 
 pytestmark = pytest.mark.slow
 QUORUM = str(Path(sys.executable).with_name("quorum"))

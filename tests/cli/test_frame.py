@@ -13,7 +13,7 @@ import pytest
 
 from quorum.cli.command_suggestions import GUESSES
 from quorum.cli.commands import COMMANDS, PANELS, all_commands
-from tests.cli.commands import SESSION, quorum, refusal
+from tests.support.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
 WRITE_A_BOOK = {("models", "accept")}

@@ -16,8 +16,8 @@ from typer.testing import CliRunner, Result
 from quorum.archive.importers.report import Report
 from quorum.cli.main import app
 from quorum.schemas.errors import ArchiveError, QuorumError
-from tests.connectors.importers.files import bar_lines, contents, rows, text_file
-from tests.tiers import sampled
+from tests.support.connectors.importers.files import bar_lines, contents, rows, text_file
+from tests.support.tiers import sampled
 
 LATER = 1_500_000_600
 LENIENT = "--max-lost-pct", "100"

@@ -12,9 +12,9 @@ from quorum.display.formats import day
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lessons import LessonProposed
 from quorum.storage.rundir import RunDir
-from tests.api.serving import serving
-from tests.cli.commands import SESSION, quorum, refusal
-from tests.replay.archives import BTC, archive, bar
+from tests.support.api.serving import serving
+from tests.support.cli.commands import SESSION, quorum, refusal
+from tests.support.replay.archives import BTC, archive, bar
 
 pytestmark = pytest.mark.slow
 BOOK = f"""\

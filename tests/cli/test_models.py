@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from benchmarks.pinned import pinned
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.book.files import load_book
 from quorum.streams.hosting.process import keys_of
-from tests.cli.commands import quorum, refusal
+from tests.support.cli.commands import quorum, refusal
+from tests.support.pinned import pinned
 
 BOOK = """
 name: b

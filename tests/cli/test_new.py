@@ -26,9 +26,9 @@ from quorum.schemas.events.decisions import Mode
 from quorum.storage.book.files import load_book, parse_settings
 from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.starter import book_yaml
-from tests.cli.commands import quorum
-from tests.cli.commands import refusal as command_refusal
-from tests.replay.archives import BTC, DAY, ETH, Row, archive, tweet
+from tests.support.cli.commands import quorum
+from tests.support.cli.commands import refusal as command_refusal
+from tests.support.replay.archives import BTC, DAY, ETH, Row, archive, tweet
 
 VALIDATOR = Draft7Validator(book_schema(setting_docs()))
 NO_ARCHIVE = ("--archive", "", "--instrument", "C@x")

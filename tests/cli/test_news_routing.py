@@ -10,8 +10,8 @@ import yaml
 from quorum.connectors.models.prompts import render
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum
-from tests.replay.archives import archive, bar
+from tests.support.cli.commands import quorum
+from tests.support.replay.archives import archive, bar
 
 AAA, BBB = "AAA/USD@x", "BBB/USD@x"
 STORY = "Alpha agrees to buy Beta"

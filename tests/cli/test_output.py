@@ -13,8 +13,8 @@ from unittest.mock import patch
 
 from quorum.display.console import Bar, Console
 from quorum.display.output import data_output, guard_output, visible
-from tests.architecture.tree import imports, sources
-from tests.cli.commands import SESSION, quorum
+from tests.support.architecture.tree import imports, sources
+from tests.support.cli.commands import SESSION, quorum
 
 HOSTILE = "\x1b[2J\x1b]8;;http://evil\x07\r\x9b8m\u202e\u200b\u2066\u00ad\u3164\U000e0041[bold]every byte equal[/x]"
 

@@ -12,7 +12,7 @@ from quorum.schemas.errors import BookError
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.ops.command_outcome import Outcome
-from tests.cli.commands import SESSION, quorum, refusal
+from tests.support.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from importlib import import_module
@@ -12,7 +11,6 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from benchmarks.pinned import pinned
 from quorum.agents.common.changes import differences
 from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.schemas.book.code import Code
@@ -21,44 +19,12 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
-from tests.connectors.models.own import BUY, PATIENCE_S, book_with
-from tests.replay.archives import BTC
-from tests.replay.cassettes import bars
+from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
+from tests.support.cli.own_voters import IMPURE, MINE, REPLAY, TEST, _in_an_empty_folder, succeeds, write_book
+from tests.support.connectors.models.own import book_with
+from tests.support.replay.cassettes import bars
 
-MINE = {"kind": "python", "code": "mine.py"}
-IMPURE = f"""
-import random
-open("ran", "w").close()
-def vote(question):
-    return {BUY} | dict(confidence=random.random())
-"""
-REPLAY = ("replay", "book.yaml", "--cassette", "c", "--out", "run", "--force", "--no-report")
-TEST = ("models", "test", "book.yaml", "--within", str(PATIENCE_S))
-
-
-@pytest.fixture(autouse=True)
-def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-
-
-def write_book(model: object = MINE, source: str = IMPURE, file: str = "book.yaml") -> None:
-    settings = {
-        "name": "own",
-        "archive": "archive",
-        "instruments": [{"id": BTC}],
-        "analysts": {"models": ["m"], "deadline_s": PATIENCE_S},
-        "consensus": {"agree": 1},
-        "models": {"m": model},
-    }
-    Path(file).write_text(json.dumps(pinned(settings)))
-    Path("mine.py").write_text(source)
-
-
-def succeeds(*args: str) -> str:
-    result = quorum(*args)
-    assert result.code == 0, result
-    return result.out
+__all__ = ["_in_an_empty_folder"]
 
 
 @pytest.mark.slow

@@ -17,9 +17,9 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events import control, lessons
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.streams.ops.overview import Overview
-from tests.agents.builders import at
-from tests.cli.commands import quorum, refusal
-from tests.streams.test_overview import event
+from tests.support.agents.builders import at
+from tests.support.cli.commands import quorum, refusal
+from tests.support.streams.overview import event
 
 
 def flagged(text: str, **fields: object) -> NewsFlagged:

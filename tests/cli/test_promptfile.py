@@ -18,7 +18,7 @@ from quorum.schemas.prompts import Prompt
 from quorum.storage.book.files import load_book
 from quorum.storage.book.prompt_file import SHIPPED
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum
+from tests.support.cli.commands import EXAMPLES, ROOT, SESSION, quorum
 
 TEXT = "Vote.\n---\n{{close}}\n{{texts}}"
 SEAL = Prompt(name="mine", version=2, text=TEXT).digest

@@ -16,7 +16,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from benchmarks.stubmodel import stub_model
 from quorum import replay
 from quorum.agents.desk import Desk
 from quorum.connectors.environment import VARIABLES, keys_restored, withhold_keys
@@ -27,11 +26,12 @@ from quorum.storage.book.files import load_book, trust_books
 from quorum.strategies.host import loading
 from quorum.strategies.host.host import Host
 from quorum.strategies.runtime import live
-from tests.api.serving import serving
-from tests.cli import commands
-from tests.connectors.models.own import PATIENCE_S
-from tests.replay.archives import BTC
-from tests.replay.cassettes import bars
+from tests.support.api.serving import serving
+from tests.support.cli import commands
+from tests.support.connectors.models.own import PATIENCE_S
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.replay.archives import BTC
+from tests.support.replay.cassettes import bars
 
 KEY = "planted-4711"
 VOTER = "def vote(question): return dict(action='BUY', confidence=1, reasoning='up')\n"

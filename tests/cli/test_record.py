@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from benchmarks.stubmodel import StubModel, stub_model
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.cassette import read_cassette
-from tests.cli.commands import ROOT, quorum, refusal
-from tests.replay.archives import BTC
-from tests.replay.cassettes import bars
+from tests.support.cli.commands import ROOT, quorum, refusal
+from tests.support.connectors.models.stubmodel import StubModel, stub_model
+from tests.support.replay.archives import BTC
+from tests.support.replay.cassettes import bars
 
 pytestmark = pytest.mark.slow
 QUESTIONS = 20

@@ -21,8 +21,8 @@ import pytest
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas import errors
 from quorum.storage.atomic_folder import WRITING
-from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
-from tests.patience import PATIENCE_S
+from tests.support.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
+from tests.support.patience import PATIENCE_S
 
 BTC = EXAMPLES / "btc.yaml"
 DAY, HOURS = ("--to", "2024-01-02"), ("--to", "2024-01-01T06")

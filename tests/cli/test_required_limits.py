@@ -13,8 +13,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.starter import book_yaml
-from tests.cli.commands import quorum
-from tests.streams.accounts import LIMITS
+from tests.support.cli.commands import quorum
+from tests.support.streams.accounts import LIMITS
 
 PAPER: dict[str, Any] = {"name": "b", "instruments": [{"id": "A/USD@x"}]}
 REAL = PAPER | {"accounts": {"x": {"kind": "own", **LIMITS}}}

@@ -18,7 +18,7 @@ from quorum.schemas.codec import MAX_RECORD_BYTES, encode
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.samples import GOLDEN, sparse
+from tests.support.schemas.samples import GOLDEN, sparse
 
 DOCS = Path(__file__).parents[2] / "docs"
 TRADE = encode(sparse(TradeTicked))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 
 
 def test_the_way_to_a_target_is_no_slippage(tmp_path: Path) -> None:

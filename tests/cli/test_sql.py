@@ -18,11 +18,11 @@ from quorum.archive.processed.build import build
 from quorum.archive.sql import database
 from quorum.archive.sql.named_queries import QUERIES
 from quorum.connectors.store.opening import open_store
-from tests.cli.commands import SESSION, quorum, refusal
-from tests.conftest import on_servers
-from tests.connectors.processed.lakes import write_lake
-from tests.connectors.processed.test_build import EVENTS, contents
-from tests.tiers import sized
+from tests.support.cli.commands import SESSION, quorum, refusal
+from tests.support.connectors.processed.lakes import write_lake
+from tests.support.connectors.processed.tables import EVENTS, contents
+from tests.support.s3 import on_servers
+from tests.support.tiers import sized
 
 ORDERS = 'SELECT id, quantity, reduce_only, observed_at FROM order_requested ORDER BY seq, "id"'
 SLOW = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b WHERE a.range % 7 = b.range % 3"

@@ -25,9 +25,9 @@ from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import document
-from tests.agents.builders import BTC, at
-from tests.cli.commands import quorum
-from tests.streams.test_overview import command, event, processed
+from tests.support.agents.builders import BTC, at
+from tests.support.cli.commands import quorum
+from tests.support.streams.overview import command, event, processed
 
 HOSTILE = "[bold]buy[/bold]\x1b[2J\nall"
 NOW = at(20)

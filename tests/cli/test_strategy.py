@@ -13,8 +13,8 @@ import yaml
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_trusted
 from quorum.storage.book.files import load_book
-from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
-from tests.tiers import sampled
+from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
+from tests.support.tiers import sampled
 
 PAGE = (ROOT / "docs" / "guides/strategies.md").read_text()
 RULES = [

@@ -11,7 +11,7 @@ import pytest
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import parse_vary
 from quorum.storage.study import Study
-from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
 DAY = ("--to", "2024-01-02")
 

@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from benchmarks.scripted_model import Scripted, scripted
 from quorum.archive.backfill import exchange_history
 from quorum.archive.backfill.ticker import parse_ticker
 from quorum.connectors.keys import ALPACA_KEYS
@@ -27,12 +26,13 @@ from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.rundir import RunDir
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import Simulation
-from tests.cli.commands import quorum, refusal
-from tests.cli.tickers import NEW, sources
-from tests.connectors.backfill.fetching import unthrottled
-from tests.connectors.sources.services import KEYS, Article, Report, Services
-from tests.embedded.test_paper import await_entries, paper
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.tickers import NEW, sources
+from tests.support.connectors.backfill.fetching import unthrottled
+from tests.support.connectors.models.scripted_model import Scripted, scripted
+from tests.support.connectors.sources.services import KEYS, Article, Report, Services
+from tests.support.embedded.paper import await_entries, paper
+from tests.support.patience import PATIENCE_S, wait_for
 
 RUN = Path("runs/nvda")
 

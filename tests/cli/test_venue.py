@@ -33,8 +33,8 @@ from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.server import Response, serve
-from tests.connectors.venues.rig import PRICE, SPOT, Rig
-from tests.streams.accounts import KEYS, LIMITS, REAL_BOOK, with_account
+from tests.support.connectors.venues.rig import PRICE, SPOT, Rig
+from tests.support.streams.accounts import KEYS, LIMITS, REAL_BOOK, with_account
 
 BOOK = parse_book(REAL_BOOK)
 (INSTRUMENT,) = REAL_BOOK["instruments"]

@@ -12,9 +12,9 @@ import yaml
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import ROOT, quorum
-from tests.connectors.models.servers import ChatWire, serving
-from tests.replay.archives import BTC, ETH, archive, bar
+from tests.support.cli.commands import ROOT, quorum
+from tests.support.connectors.models.servers import ChatWire, serving
+from tests.support.replay.archives import BTC, ETH, archive, bar
 
 
 def out_of(*args: str | Path) -> str:

@@ -13,8 +13,8 @@ from quorum.replay.settings import Sources
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.research.experiments.sweep import SharedData
 from quorum.storage.book.files import load_book
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 COIN, START = "BTC/USD@x", "2024-01-16"
 DAYS, CLOSES = dates("2024-01-01", 20), [86.0 + n for n in range(20)]

@@ -12,9 +12,9 @@ import pytest
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from tests.cli.commands import EXAMPLES, refusal
-from tests.cli.test_own_voters import REPLAY, succeeds, write_book
-from tests.replay.cassettes import bars
+from tests.support.cli.commands import EXAMPLES, refusal
+from tests.support.cli.own_voters import REPLAY, succeeds, write_book
+from tests.support.replay.cassettes import bars
 
 pytestmark = pytest.mark.slow
 RULE = "from quorum import LONG, rule\n\n@rule\ndef always(bar, last):\n    return LONG\n"

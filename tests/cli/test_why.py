@@ -34,9 +34,9 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.storage.cassette import CassetteWriter
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import SESSION, quorum, refusal
-from tests.connectors.processed.lakes import write_lake
-from tests.replay.fake_run import START, FakeRun, book_of
+from tests.support.cli.commands import SESSION, quorum, refusal
+from tests.support.connectors.processed.lakes import write_lake
+from tests.support.replay.fake_run import START, FakeRun, book_of
 
 UNFIT = "The answer does not fit the form: it is not JSON."
 REPLY = 'I think\x1b[2J BUY.\nNo: {"action": "SELL"}'

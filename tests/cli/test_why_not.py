@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.commands import SESSION, quorum, refusal
+from tests.support.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
 

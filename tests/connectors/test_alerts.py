@@ -30,8 +30,8 @@ from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.streams.alerts.outbox import notice_of
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.connectors.receivers import HttpReceiver, SmtpReceiver, running
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.connectors.receivers import HttpReceiver, SmtpReceiver, running
 
 NOW = 1_700_000_000 * NS_PER_S
 HOSTILE = "@everyone <!channel> <@U1> ``` [pay](https://evil.example) <a href='x'>&\r\nBcc: x@evil.example \u202e"

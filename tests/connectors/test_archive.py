@@ -15,7 +15,7 @@ from quorum.archive.layout import SCHEMAS, write
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, StoreError
-from tests.replay.archives import BTC, DAY, ETH, bar, table, trade, tweet
+from tests.support.replay.archives import BTC, DAY, ETH, bar, table, trade, tweet
 
 
 def written(root: Path, kind: str, rows: pa.Table, source: str) -> list[Path]:

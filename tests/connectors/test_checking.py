@@ -19,8 +19,8 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import imported
-from tests.replay.archives import BTC, DAY, ETH, Row, archive, bar, news, quote, table, trade, tweet
+from tests.support.connectors.importers.files import imported
+from tests.support.replay.archives import BTC, DAY, ETH, Row, archive, bar, news, quote, table, trade, tweet
 
 Data = Callable[[str], Path]
 MINUTES = 50

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from quorum.archive.inspection.inventory import take_inventory
 from quorum.connectors.store.protocol import FolderStore
-from tests.replay.archives import BTC, ETH, archive, bar, news, trade
+from tests.support.replay.archives import BTC, ETH, archive, bar, news, trade
 
 
 def test_inventory_lists_text_keys_and_markets(tmp_path: Path) -> None:

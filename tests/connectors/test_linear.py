@@ -6,21 +6,16 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Callable
 from itertools import pairwise
-from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from benchmarks.labelled import headlines
-from benchmarks.train_finance import FILE, as_lines, trained
 from quorum.connectors.voters.finance.features import features
 from quorum.connectors.voters.finance.model import FINANCE
 from quorum.connectors.voters.linear import BIAS, Weights, probabilities
-from quorum.research.learning.data.headlines import is_held_out
-from tests.connectors.test_finance import SCORES, SIGNS
+from tests.support.connectors.finance import SCORES, SIGNS
 
 
 def test_features_without_a_weight_are_ignored() -> None:
@@ -71,11 +66,3 @@ def test_confidence_curves_cover_every_score() -> None:
     for curve in (FINANCE.held, FINANCE.sided):
         assert all(a < b for (a, _), (b, _) in pairwise(curve))
         assert all(0.0 <= share <= 1.0 for _, share in curve)
-
-
-@pytest.mark.nightly
-def test_training_reproduces_the_committed_weights(shared_data: Callable[[str], Path]) -> None:
-    folder = shared_data("sentiment/twitter_financial_news_train.jsonl").parent
-    texts = [each for each in headlines(folder) if not is_held_out(each.text)]
-    assert FILE.stat().st_size < 200_000
-    assert as_lines(trained(texts)) == FILE.read_bytes()

@@ -37,7 +37,7 @@ from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.schemas.errors import ProxyError, QuorumError
 from quorum.streams.monitoring.logs import JsonFormatter
 from quorum.testkit.venue.server import Request, Response, running, serve
-from tests.connectors.venues.rig import Clock, account_at
+from tests.support.connectors.venues.rig import Clock, account_at
 
 HOST = "venue.invalid"
 URL = f"https://{HOST}/"

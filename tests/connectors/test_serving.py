@@ -12,8 +12,8 @@ from aiohttp import web
 
 from quorum.connectors import bounded_http_server as module
 from quorum.connectors.bounded_http_server import CONNECTIONS, body_of, serving
-from tests.connectors.feeds.texts_told import until
-from tests.patience import PATIENCE_S
+from tests.support.connectors.feeds.texts_told import until
+from tests.support.patience import PATIENCE_S
 
 HOST = "127.0.0.1"
 ASK = b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n"

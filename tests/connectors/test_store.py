@@ -18,10 +18,10 @@ from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, Policy, lo
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.connectors.store.s3 import NO_CONDITIONS, NO_DIGESTS, BucketSetup, S3Store
 from quorum.schemas.errors import StoreError
-from tests.conftest import new_lake, on_servers, s3_client
-from tests.faultproxy import Fault, FaultProxy
-from tests.system.store import MemoryStore
-from tests.tiers import sized
+from tests.support.faultproxy import Fault, FaultProxy
+from tests.support.s3 import new_lake, on_servers, s3_client
+from tests.support.system.store import MemoryStore
+from tests.support.tiers import sized
 
 DATA = bytes(range(256)) * 400
 

@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from quorum.connectors.files.strict_yaml import MAX_BYTES, MAX_DEPTH, InvalidFileError, parse_yaml, read_yaml
-from tests.architecture.tree import ROOT
-from tests.patience import cpu_limit
+from tests.support.architecture.tree import ROOT
+from tests.support.patience import cpu_limit
 
 OURS = [*ROOT.glob("examples/*.yaml"), *ROOT.glob("docs/results/*.yaml"), *ROOT.glob("tests/golden/session/book.*")]
 TWELVE = range(1, 12)

@@ -13,9 +13,21 @@ from quorum.agents.state.trading import Peaks
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
-from tests.core.runs import Replayed, at, daily_book, days, event, quote, replayed, scripted
-from tests.core.test_interruptions import BY, MINUTE, SECOND, refusing
-from tests.simulation.hostile import Row
+from tests.support.core.runs import (
+    BY,
+    MINUTE,
+    SECOND,
+    Replayed,
+    at,
+    daily_book,
+    days,
+    event,
+    quote,
+    refusing,
+    replayed,
+    scripted,
+)
+from tests.support.simulation.hostile import Row
 
 FAST_MOVE = {"max_move_pct": 5, "actions": {"fast_move": "stop"}}
 

@@ -9,9 +9,7 @@ from quorum.agents.series.define import Position, position
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerTripped
-from tests.core.runs import at, daily_book, days, event, quote, replayed, scripted, weighted
-from tests.core.test_goals import trades
-from tests.core.test_interruptions import BY
+from tests.support.core.runs import BY, at, daily_book, days, event, quote, replayed, scripted, trades, weighted
 
 HUNDRED = {"order_quantity": 100}
 

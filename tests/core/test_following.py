@@ -10,7 +10,7 @@ import pytest
 from quorum import LONG, SHORT, Want
 from quorum.agents.series.define import REMOVE
 from quorum.schemas.events.execution import OrderRequested
-from tests.core.runs import Replayed, daily_book, days, late, quote, replayed, scripted
+from tests.support.core.runs import Replayed, daily_book, days, late, quote, replayed, scripted
 
 TICKS = {"follow": "ticks"}
 

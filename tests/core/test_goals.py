@@ -15,12 +15,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
-from tests.core.runs import Replayed, at, daily_book, days, event, replayed, scripted, weighted
-from tests.simulation.hostile import Row
-
-
-def trades(done: Replayed) -> list[tuple[float, float]]:
-    return [fill[2:] for fill in done.fills()]
+from tests.support.core.runs import at, daily_book, days, event, replayed, scripted, trades, weighted
+from tests.support.simulation.hostile import Row
 
 
 def test_a_reversal_closes_and_opens_at_the_same_open() -> None:

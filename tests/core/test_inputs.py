@@ -16,7 +16,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
-from tests.core.runs import at, daily_book, event
+from tests.support.core.runs import at, daily_book, event
 
 A = "A/USD@x"
 

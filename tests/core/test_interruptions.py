@@ -9,24 +9,25 @@ import pytest
 
 from quorum import FLAT, LONG, Want, portfolio
 from quorum.indicators import across, close
-from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.events.control import BacklogFound, BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.weights import WeightsWanted
-from tests.core.runs import at, daily_book, days, event, late, quote, replayed, scripted, weighted
-
-SECOND, MINUTE = 1 / 86_400, 1 / 1_440
-BY = {"operator": "ann", "reason": "a test"}
-
-
-def refusing(role: str, until: float) -> type[SimulatedExchange]:
-    class Busy(SimulatedExchange):
-        def _refusal(self, order: OrderRequested, listing: Listing | None) -> str:
-            return "429" if order.role == role and order.observed_at < at(until) else super()._refusal(order, listing)
-
-    return Busy
+from tests.support.core.runs import (
+    BY,
+    MINUTE,
+    SECOND,
+    at,
+    daily_book,
+    days,
+    event,
+    late,
+    quote,
+    refusing,
+    replayed,
+    scripted,
+    weighted,
+)
 
 
 def test_a_late_bar_is_traded_at_the_next_fresh_price() -> None:

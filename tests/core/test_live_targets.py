@@ -15,10 +15,10 @@ from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import StrategyWarned
-from tests.agents.answers import accepted, canceled, filled, wants, wants_weights
-from tests.agents.builders import BTC, ETH, at, backlog, bar, make_input, target_book
-from tests.strategies.rules import rule_book, rule_file
-from tests.streams.live_book import LiveBook
+from tests.support.agents.answers import accepted, canceled, filled, wants, wants_weights
+from tests.support.agents.builders import BTC, ETH, at, backlog, bar, make_input, target_book
+from tests.support.strategies.rules import rule_book, rule_file
+from tests.support.streams.live_book import LiveBook
 
 
 class Traded(LiveBook):

@@ -16,7 +16,7 @@ from quorum.agents.skipping import skip
 from quorum.agents.step import see
 from quorum.replay import engine
 from quorum.schemas.events.decisions import BreakerTripped
-from tests.core.runs import at, daily_book, replayed
+from tests.support.core.runs import at, daily_book, replayed
 
 TICKS = 12_000
 BREAKERS: dict[str, dict[str, object]] = {

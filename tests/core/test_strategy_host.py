@@ -16,8 +16,8 @@ from quorum.schemas.codec import encode_lines
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.history import history
 from quorum.strategies.host.loading import load_file, rule_in
-from tests.core.runs import at, daily_book, days, replayed, scripted, weighted
-from tests.tiers import sized
+from tests.support.core.runs import at, daily_book, days, replayed, scripted, weighted
+from tests.support.tiers import sized
 
 FILE = """\
 from dataclasses import dataclass

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-MISSING_PEER = "backtesting.py or TA-Lib is not installed here; `make crosscheck` builds one that has it"
+from tests.support.crosscheck.peers import MISSING_PEER
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -23,8 +23,8 @@ from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.codec import decode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled
-from tests.crosscheck.conftest import MISSING_PEER
-from tests.replay.market import START, Market, book_of, replayed
+from tests.support.crosscheck.peers import MISSING_PEER
+from tests.support.replay.market import START, Market, book_of, replayed
 
 backtesting = pytest.importorskip("backtesting", reason=MISSING_PEER)
 pd = pytest.importorskip("pandas", reason=MISSING_PEER)  # installed with backtesting

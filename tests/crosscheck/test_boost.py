@@ -14,7 +14,7 @@ pytest.importorskip("lightgbm", reason="LightGBM is not installed; `make crossch
 from quorum.research.learning.boost.train import Examples, hit_rate, walk_forward
 from quorum.research.learning.card import Metric, read_card
 from quorum.schemas.errors import ArchiveError
-from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
 ROWS, HORIZON = 4_000, 10
 

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 import quorum
-from tests.crosscheck.conftest import MISSING_PEER
+from tests.support.crosscheck.peers import MISSING_PEER
 
 pd, pl, talib, linear_model, backtesting, samples = (
     pytest.importorskip(name, reason=MISSING_PEER)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import quorum
-from tests.cli.commands import EXAMPLES
+from tests.support.cli.commands import EXAMPLES
 
 ALWAYS_IN = {"mode": "advisory", "stop_atr": None, "target_atr": None}
 

@@ -9,7 +9,7 @@ import pytest
 from quorum.reports.luck import selection, sharpe
 from quorum.reports.measures.bootstrap import sum_interval
 from quorum.research import splits
-from tests.tiers import sampled
+from tests.support.tiers import sampled
 
 arch, jsharpe, stats, skfolio = (
     pytest.importorskip(name, reason=f"{name} is installed by `make crosscheck`")

@@ -8,7 +8,7 @@ import pytest
 
 import quorum
 from quorum.replay.audit.run import audit
-from tests.cli.commands import EXAMPLES
+from tests.support.cli.commands import EXAMPLES
 
 pytest.importorskip("sklearn", reason="scikit-learn is not installed; `make crosscheck` has it")
 

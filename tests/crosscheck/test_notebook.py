@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.commands import EXAMPLES
-from tests.research.test_programs import python
+from tests.support.cli.commands import EXAMPLES
+from tests.support.research.programs import python
 
 pytest.importorskip("quantstats", reason="it is installed by `make crosscheck`")
 EXECUTE = """

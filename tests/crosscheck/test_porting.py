@@ -13,7 +13,7 @@ from quorum.schemas.errors import QuorumError
 
 pytest.importorskip("pandas", reason="run `make crosscheck`")  # or the module below is only half loaded
 
-from tests.crosscheck.test_signals import DAYS, ONE, UP, YAHOO, fills, pd, rebalanced, stock
+from tests.support.crosscheck.frames import DAYS, ONE, UP, YAHOO, fills, pd, rebalanced, stock
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import trunc
 from pathlib import Path
 from typing import Any
 
@@ -11,15 +10,23 @@ import numpy as np
 import pytest
 
 import quorum as api
-from tests.research.test_frames import FREE, WANTED, check_signal, week
-
-pd, pl, backtesting = (
-    pytest.importorskip(x, reason="run `make crosscheck`") for x in ("pandas", "polars", "backtesting")
+from tests.support.crosscheck.frames import (
+    DAYS,
+    ONE,
+    STOCKS,
+    UP,
+    YAHOO,
+    backtesting,
+    fills,
+    pd,
+    pl,
+    rebalanced,
+    stock,
 )
+from tests.support.research.frames import FREE, WANTED, check_signal, week
+
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-DAYS = pd.bdate_range("2023-03-01", "2023-06-09", freq="C", holidays=["2023-04-07", "2023-05-29"], name="Date")
 NEW_YORK = "America/New_York"
-Fill = tuple[str, float, float]
 
 
 @pytest.fixture(autouse=True)
@@ -27,51 +34,9 @@ def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def stock(seed: int, index: Any = DAYS) -> Any:
-    prices = (50 * np.exp(np.random.default_rng(seed).normal(0, 0.01, 2 * len(index)).cumsum())).round(2).reshape(-1, 2)
-    columns = {"Open": prices[:, 0], "High": prices.max(axis=1), "Low": prices.min(axis=1), "Close": prices[:, 1]}
-    return pd.DataFrame(columns | {"Volume": 10**6}, index)
-
-
-ONE = stock(0)
-UP = ONE.Close.gt(ONE.Close.rolling(5).mean())
-STOCKS = {"AAA": ONE, "KEY": stock(1), "T": stock(2)[30:]}
-YAHOO = pd.concat(STOCKS, axis=1, names=["Ticker", "Price"], sort=True).swaplevel(axis=1)
 LONG = pd.concat(STOCKS, names=["symbol"]).reset_index()
 ROWS = [[0.6, 0.4, np.nan], [0.6, 0.4, np.nan], [np.nan] * 3, [1.5, -0.7, 0.3], [np.nan, 0.2, -0.5]]
 WEIGHTS = pd.DataFrame(ROWS, DAYS[[3, 20, 25, 40, 55]], list(STOCKS))
-
-
-def fills(**arguments: Any) -> list[Fill]:
-    """Return the symbol, the price and the signed quantity of each trade. A reversal counts as one."""
-    rows = api.replay(**FREE | arguments).fills.to_pandas()
-    signed = rows.quantity.abs().where(rows.action.str.lower() == "buy", -rows.quantity.abs())
-    sums = signed.groupby([rows.timestamp.dt.date, rows.instrument.str.partition("@")[0], rows.price]).sum()
-    return [(symbol, price, round(quantity, 4)) for (_, symbol, price), quantity in sums.items()]
-
-
-def rebalanced(weights: Any, opens: Any = YAHOO.Open, lots: int = 1) -> list[Fill]:
-    """Size at each row's close, and trade at the next open. Purchases are cut to the cash unless a loan is wanted."""
-    cash = 100_000.0
-    held = dict.fromkeys(weights, 0.0)
-    done = []
-    for day, row in weights.dropna(how="all").fillna(0).iterrows():
-        closes, prices = YAHOO.Close[:day].iloc[-1].dropna(), opens[opens.index > day].iloc[0]
-        equity = cash + sum(held[symbol] * close for symbol, close in closes.items())
-        changes = {x: round(trunc(row[x] * equity / close * lots) / lots - held[x], 4) for x, close in closes.items()}
-
-        costs = [change * prices[symbol] for symbol, change in changes.items()]
-        needed = sum(cost for cost in costs if cost > 0)
-        available = cash - sum(cost for cost in costs if cost < 0)
-        if needed > available and row.clip(lower=0).sum() <= 1:
-            changes |= {x: trunc(n * available / needed * lots) / lots for x, n in changes.items() if n > 0}
-
-        for symbol, change in changes.items():
-            if change:
-                cash -= change * prices[symbol]
-                held[symbol] += change
-                done.append((symbol, prices[symbol], change))
-    return done
 
 
 @pytest.mark.parametrize("zone", [None, NEW_YORK])

@@ -17,14 +17,13 @@ import pytest
 from quorum.archive.backfill.stocks import Stock, fetch_stock
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import summary_of, write_book
-from tests.clones import recorded
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import summary_of, write_book
+from tests.support.clones import recorded
+from tests.support.crosscheck.yahoo import OPENS, serve_yahoo
 
-yfinance, alpaca = (pytest.importorskip(name, reason="run `make crosscheck`") for name in ("yfinance", "alpaca.data"))
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning:yfinance")  # its own use of pandas
 DAYS = [f"2024-04-0{n}" for n in range(1, 6)]
-OPENS = [1_711_978_200 + 86_400 * n for n in range(5)]
 TRADED = [100, 100, 96, 24, 24]
 """A dividend of 4, and then a split of 4 for 1."""
 
@@ -34,13 +33,6 @@ def download(folder: Path, source: str) -> tuple[str | Path, ...]:
         *f"data download ohlcv --exchange {source} --symbol ACME --since 2024-04-01 --into".split(),
         folder / "archive",
     )
-
-
-def serve_yahoo(monkeypatch: pytest.MonkeyPatch, folder: Path, answer: object) -> None:
-    yfinance.set_tz_cache_location(str(folder))
-    response = Mock(text=json.dumps(answer), json=lambda: json.loads(json.dumps(answer)))
-    for name in ("get", "cache_get"):
-        monkeypatch.setattr(yfinance.data.YfData, name, Mock(return_value=response))
 
 
 @pytest.mark.parametrize(("quoted", "currency", "unit"), [("USD", "USD", 1), ("GBp", "GBP", 100)])

@@ -19,15 +19,15 @@ from quorum.schemas.base import NS_PER_S
 from quorum.storage.book.files import load_book
 from quorum.streams.ops.feed_history import history_ends, venue_histories
 from quorum.streams.processing.feed_kinds import open_feed
-from tests.cli.commands import quorum
-from tests.connectors.sources.services import Article, Services
-from tests.contracts.feeds import Listener
+from tests.support.cli.commands import quorum
+from tests.support.connectors.sources.services import Article, Services
+from tests.support.contracts.feeds import Listener
 
 pytest.importorskip("yfinance", reason="run `make crosscheck`")  # or the module below is only half loaded
 
 import yfinance
 
-from tests.crosscheck.test_stock_downloads import OPENS, serve_yahoo
+from tests.support.crosscheck.yahoo import OPENS, serve_yahoo
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning:yfinance")  # its own use of pandas
 CHART = {

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import re
 
-from tests.cli.commands import ROOT, quorum
-from tests.infra.commands import parse
+from tests.support.cli.commands import ROOT, quorum
+from tests.support.infra.commands import parse
 
 
 def words(literal: str) -> list[str]:

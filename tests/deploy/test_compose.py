@@ -18,9 +18,9 @@ from quorum.storage.book.files import load_book
 from quorum.streams.live import ROLES
 from quorum.streams.monitoring.metrics import REGISTRY
 from quorum.streams.monitoring.pages import NAMES_ENV
-from tests.architecture.tree import linked
-from tests.compose import resolved_services
-from tests.infra.commands import parse, worker_roles
+from tests.support.architecture.tree import linked
+from tests.support.compose import resolved_services
+from tests.support.infra.commands import parse, worker_roles
 
 ROOT = Path(__file__).parents[2]
 WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts", "bars", "sentiment", "venue"}
@@ -74,7 +74,7 @@ def test_every_service_has_a_health_check_restart_policy_and_pinned_image(compos
 
 def test_every_image_is_pinned_by_digest() -> None:
     """A tag can be moved to another image; a digest cannot."""
-    for file in ("Dockerfile", "tests/integration/containers.py"):
+    for file in ("Dockerfile", "tests/support/integration/containers.py"):
         images = re.findall(r"""^(?:FROM |IMAGE = ")([^\s"]+)""", (ROOT / file).read_text("utf-8"), re.MULTILINE)
         assert images
         assert [image for image in images if not PINNED.fullmatch(image)] == [], file
@@ -101,7 +101,7 @@ def test_volumes_are_declared_and_mounted_files_exist(composition: dict[str, Any
 def test_kafka_has_the_same_version_with_and_without_docker(composition: dict[str, Any]) -> None:
     image = composition["services"]["kafka"]["image"]
     version = image.partition("@")[0].partition(":")[2]
-    assert f'"{image}"' in (ROOT / "tests/integration/containers.py").read_text("utf-8")
+    assert f'"{image}"' in (ROOT / "tests/support/integration/containers.py").read_text("utf-8")
     jars = (ROOT / "deploy/kafka/jars.sha256").read_text("utf-8")
     assert f"kafka_2.13-{version}.jar" in jars
     assert f"<version>{version}</version>" in (ROOT / "deploy/kafka/pom.xml").read_text("utf-8")

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorum.runtime.bundled import FOLDERS, IN_PACKAGE
-from tests.architecture.tree import ROOT, linked, tracked_files
+from tests.support.architecture.tree import ROOT, linked, tracked_files
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 FOLDER = ROOT / ".github" / "workflows"
 

@@ -19,8 +19,8 @@ from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.processing.corporate_action_feed import Actions
 from quorum.streams.processing.feed_kinds import open_feed
-from tests.agents.builders import BTC, make_book
-from tests.embedded.rig import Rig, running
+from tests.support.agents.builders import BTC, make_book
+from tests.support.embedded.rig import Rig, running
 
 MANUAL = make_book(models=0, strategy={"rule": "ema_cross"}, risk={"manual_trades": True}, venue={"latency_ms": 5})
 

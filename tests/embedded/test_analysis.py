@@ -8,21 +8,21 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import stub_model
 from quorum.api.predictions import analysis
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.supervision import Threads
-from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, bar, clock, make_book, make_input
-from tests.agents.scene import Scene, all_of, kinds
-from tests.api.serving import serving
-from tests.embedded.rig import running
-from tests.embedded.test_roles import _patient, recently, turning  # noqa: F401
-from tests.patience import PATIENCE_S
-from tests.replay import cassettes
+from tests.support.agents.answers import no_verdict, verdict
+from tests.support.agents.builders import BTC, bar, clock, make_book, make_input
+from tests.support.agents.scene import Scene, all_of, kinds
+from tests.support.api.serving import serving
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.embedded.rig import running
+from tests.support.embedded.roles import _patient, recently, turning  # noqa: F401
+from tests.support.patience import PATIENCE_S
+from tests.support.replay import cassettes
 
 PATH, BODY = "/api/v1/predictions/analyze", {"symbol": "BTC", "ask": True}
 

@@ -34,9 +34,9 @@ from quorum.streams.embedded.segment_writer import write_in_child, write_segment
 from quorum.streams.embedded.store import FILE, Row, Store
 from quorum.streams.ops import live_timelines
 from quorum.streams.ops.live_timelines import Follower
-from tests.agents.builders import BTC
-from tests.cli.commands import quorum
-from tests.embedded.rig import BOOK, Rig, running
+from tests.support.agents.builders import BTC
+from tests.support.cli.commands import quorum
+from tests.support.embedded.rig import BOOK, Rig, running
 
 EVERYTHING = {topic.name: 0 for topic in TOPICS}
 SMALL: dict[object, dict[str, object]] = {

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from quorum.api.chart.view import chart_of
 from quorum.reports.timeline.run_loader import read_timeline
-from tests.agents.builders import BTC, at
-from tests.embedded.rig import BOOK, running
+from tests.support.agents.builders import BTC, at
+from tests.support.embedded.rig import BOOK, running
 
 
 @pytest.mark.parametrize("factor", ["0.5", "2"])

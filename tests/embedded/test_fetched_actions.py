@@ -31,9 +31,9 @@ from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.broker import Broker, stock, time_on
 from quorum.testkit.venue.faults import Faults
-from tests.agents.builders import make_book
-from tests.connectors.feeds.faulty_venue import VirtualTime
-from tests.embedded.rig import Rig, running
+from tests.support.agents.builders import make_book
+from tests.support.connectors.feeds.faulty_venue import VirtualTime
+from tests.support.embedded.rig import Rig, running
 
 KEY = "A@alpaca"
 CLOSES = [100, 103, 101, 104, 99, 102, 26, 27, 25, 26, 27]

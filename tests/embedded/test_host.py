@@ -32,8 +32,8 @@ from quorum.streams.desk import bookhost
 from quorum.streams.embedded import host
 from quorum.streams.embedded.store import FILE, AlreadyRunningError, Store
 from quorum.streams.paper.account import PaperBook
-from tests.agents.builders import at, make_book
-from tests.embedded.rig import BOOK, Rig, running
+from tests.support.agents.builders import at, make_book
+from tests.support.embedded.rig import BOOK, Rig, running
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.costs import Interest
 from quorum.schemas.events.accounting import PositionChanged
-from tests.agents.builders import at
-from tests.embedded.rig import BOOK, running
+from tests.support.agents.builders import at
+from tests.support.embedded.rig import BOOK, running
 
 
 @pytest.mark.slow

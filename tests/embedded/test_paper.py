@@ -5,9 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -15,57 +14,27 @@ from typing import Any
 import pytest
 import yaml
 
-from benchmarks.pinned import pinned
-from quorum.schemas.base import Event
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.topics import EXECUTORS, JOURNAL, TOPIC_OF
+from quorum.schemas.topics import EXECUTORS, TOPIC_OF
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import books_folder
 from quorum.testkit.venue.server import Response, serve
 from quorum.testkit.venue.simulation import Simulation
-from tests.cli.commands import EXAMPLES, quorum
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.embedded.paper import arguments, await_entries, entries, paper
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.pinned import pinned
 
 pytestmark = pytest.mark.slow
-WITHOUT_KAFKA = """
-import sys
-sys.modules.update(dict.fromkeys(["confluent_kafka", "faust", "aiokafka", *sys.argv.pop(1).split()]))
-from quorum.cli.__main__ import main
-main()
-"""
-
-
-def arguments(*given: str | Path, lacking: str = "") -> list[str]:
-    return [sys.executable, "-c", WITHOUT_KAFKA, lacking, "paper", *map(str, given), "--port", "0"]
 
 
 def failure(*given: str | Path, lacking: str = "") -> tuple[int, str]:
     ended = subprocess.run(arguments(*given, lacking=lacking), capture_output=True, text=True, check=False)
     assert ended.stderr.count("\n") == 1, ended.stderr
     return ended.returncode, ended.stderr
-
-
-@contextmanager
-def paper(*given: str | Path) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen(arguments(*given), stdin=subprocess.DEVNULL) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def entries(book: str, kind: type[Event]) -> list[Any]:
-    event_log = EmbeddedLog.of(book)
-    with closing(event_log.store) as store:
-        return [each for each in event_log.events(JOURNAL, book) if isinstance(each, kind)] if store.exists else []
-
-
-def await_entries(process: subprocess.Popen[bytes], book: str, kind: type[Event], count: int = 1) -> None:
-    wait_for(lambda: len(entries(book, kind)) >= count or process.poll() is not None)
-    assert process.poll() is None
 
 
 @pytest.fixture

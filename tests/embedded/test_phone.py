@@ -46,12 +46,12 @@ from quorum.streams.embedded.alerter import Alerter
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.supervision import Threads
-from tests.agents.builders import BTC
-from tests.cli.commands import EXAMPLES, quorum
-from tests.connectors.bot_api import ANN, BOB, EVE, GROUP, TOKEN, BotApi, bot_api, user_of
-from tests.embedded.rig import Rig, running
-from tests.patience import PATIENCE_S, wait_for
-from tests.schemas.samples import sparse
+from tests.support.agents.builders import BTC
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.connectors.bot_api import ANN, BOB, EVE, GROUP, TOKEN, BotApi, bot_api, user_of
+from tests.support.embedded.rig import Rig, running
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.schemas.samples import sparse
 
 CHANNEL = {"kind": "telegram", "users": {"ann": ANN, "bob": BOB}, "chat": GROUP}
 ROUTES = msgspec.convert(

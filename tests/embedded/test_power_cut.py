@@ -20,7 +20,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.topics import TOPICS
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import Row
-from tests.embedded.rig import BOOK, Rig, running
+from tests.support.embedded.rig import BOOK, Rig, running
 
 SHIM = """
 void (*on_sync)(int);

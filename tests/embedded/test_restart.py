@@ -22,9 +22,9 @@ from quorum.streams.hosting.embedded import take_waiting_changes
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.ops.command_outcome import Outcome
-from tests.agents.builders import BTC
-from tests.cli.commands import quorum
-from tests.embedded.rig import BOOK, Rig, running
+from tests.support.agents.builders import BTC
+from tests.support.cli.commands import quorum
+from tests.support.embedded.rig import BOOK, Rig, running
 
 APPLIED = replace(BOOK, cash=2 * BOOK.cash, strategy=replace(BOOK.strategy, stop_atr=20.0))
 TIGHT = replace(BOOK, risk=replace(BOOK.risk, order_pct=1.0))

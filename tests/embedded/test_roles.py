@@ -49,40 +49,22 @@ from quorum.streams.embedded import log as embedded_log
 from quorum.streams.embedded.alerter import Alerter
 from quorum.streams.embedded.executor import Halts
 from quorum.streams.embedded.gateway import Gateway
-from quorum.streams.embedded.strategy import Strategy
 from quorum.streams.ops.change_preview import effects
 from quorum.streams.ops.live_timelines import READ
 from quorum.streams.supervision import Threads
 from quorum.testkit.venue.server import Request, Response, serve
-from tests.agents.builders import BTC, make_book
-from tests.api.serving import Server, serving
-from tests.cli.commands import quorum, refusal
-from tests.embedded.rig import BOOK, Rig, running
-from tests.patience import PATIENCE_S, wait_for
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.builders import BTC, make_book
+from tests.support.api.serving import Server, serving
+from tests.support.cli.commands import quorum, refusal
+from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.embedded.roles import _patient, recently, turning
+from tests.support.patience import wait_for
+from tests.support.strategies.rules import rule_book, rule_file
+
+__all__ = ["_patient"]
 
 LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 9, "max_daily_loss": 1e6}
 OWN = make_book(models=0, accounts={BTC.partition("@")[2]: {"kind": "own", **LIMITS}}, risk={"manual_trades": True})
-
-
-@pytest.fixture(autouse=True)
-def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(embedded_log, "CONFIRM_S", PATIENCE_S)
-
-
-def recently(seconds: int = 600) -> int:
-    return (time.time_ns() // NS_PER_S - seconds) * NS_PER_S
-
-
-@contextmanager
-def turning(rig: Rig) -> Iterator[None]:
-    """Let the host take its own turns, by the real clock."""
-    rig.host._steady = rig.host._latest = time.time_ns
-    with Threads() as threads:
-        threads.run_once("host", rig.host)
-        threads.run_once("strategy", Strategy(rig.log, time.time_ns))
-        yield
-    assert not threads.failures
 
 
 # Gateway

@@ -15,8 +15,8 @@ from quorum.schemas.topics import FILLS, ORDERS
 from quorum.streams.embedded import executor
 from quorum.streams.embedded.executor import DriverLog
 from quorum.streams.embedded.store import Store
-from tests.executor.simulation import Session
-from tests.executor.world import World
+from tests.support.executor.simulation import Session
+from tests.support.executor.world import World
 
 
 def described(state: State) -> list[str]:

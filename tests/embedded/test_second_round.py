@@ -9,17 +9,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import stub_model
 from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.streams.embedded.gateway import Gateway
-from tests.agents.builders import make_book
-from tests.embedded.rig import Rig, running
-from tests.patience import wait_for
-from tests.replay import cassettes
+from tests.support.agents.builders import make_book
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.embedded.rig import Rig, running
+from tests.support.patience import wait_for
+from tests.support.replay import cassettes
 
 
 def said(prompt: str) -> str:

@@ -29,9 +29,9 @@ from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import REGISTRY, Standing
 from quorum.streams.ops.status import OUT_OF_ORDER, BookStatus, status_of
 from quorum.streams.ops.status_board import StatusBoard
-from tests.agents.builders import BTC, ETH, make_book
-from tests.cli.commands import quorum
-from tests.embedded.rig import BOOK, Rig, running
+from tests.support.agents.builders import BTC, ETH, make_book
+from tests.support.cli.commands import quorum
+from tests.support.embedded.rig import BOOK, Rig, running
 
 MANUAL = replace(BOOK, strategy=replace(BOOK.strategy, rule="none"))
 DAILY = replace(

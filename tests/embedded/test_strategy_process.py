@@ -19,11 +19,11 @@ from quorum.schemas.events.operations import StrategySaved
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.storage.book.files import load_book
 from quorum.streams.strategy import process, worker
-from tests.agents.builders import BTC
-from tests.cli.commands import quorum
-from tests.embedded.rig import Rig, running
-from tests.patience import wait_for
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.builders import BTC
+from tests.support.cli.commands import quorum
+from tests.support.embedded.rig import Rig, running
+from tests.support.patience import wait_for
+from tests.support.strategies.rules import rule_book, rule_file
 
 pytestmark = pytest.mark.slow
 REFITS = """

@@ -8,13 +8,13 @@ import pytest
 
 from quorum.connectors.files.trust import trust
 from quorum.schemas.events.verdicts import QuestionAsked
-from tests.agents.answers import verdict
-from tests.agents.builders import BTC
-from tests.agents.scenarios.test_voted_weights import book_of
-from tests.cli.commands import quorum
-from tests.embedded.rig import running
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book
+from tests.support.agents.answers import verdict
+from tests.support.agents.builders import BTC
+from tests.support.agents.voted_weights import book_of
+from tests.support.cli.commands import quorum
+from tests.support.embedded.rig import running
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book
 
 
 @pytest.mark.slow

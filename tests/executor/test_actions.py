@@ -9,8 +9,8 @@ import pytest
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import DifferenceFound
-from tests.agents.builders import BTC
-from tests.executor.test_owner import kill, long, status
+from tests.support.agents.builders import BTC
+from tests.support.executor.owner import kill, long, status
 
 D = Decimal
 

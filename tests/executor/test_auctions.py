@@ -10,9 +10,9 @@ from quorum.agents.executor.messages import Kill
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import Auction
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
-from tests.agents.builders import BTC
-from tests.executor.invariants import check_placements
-from tests.executor.test_duties import Case, D
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case, D
+from tests.support.executor.invariants import check_placements
 
 BROKERS = pytest.mark.parametrize("rules", [{}, {"locks_position": True, "is_one_sided": True}], ids=["ib", "alpaca"])
 CUTOFF_S = {"open": 120, "close": 600}

@@ -15,10 +15,10 @@ from quorum.schemas.venue import Refusal
 from quorum.streams.executor.live_executor import _problem_of
 from quorum.testkit.venue.engine import RejectedError
 from quorum.testkit.venue.faults import Call, FaultError
-from tests.agents.builders import BTC, ETH
-from tests.executor.test_duties import Case
-from tests.executor.test_triggered_stops import fail, kinds, seconds_with_stop
-from tests.executor.test_without_log import assert_logged
+from tests.support.agents.builders import BTC, ETH
+from tests.support.executor.case import Case
+from tests.support.executor.triggered_stops import fail, kinds, seconds_with_stop
+from tests.support.executor.without_log import assert_logged
 
 D = Decimal
 PRIVATE = set(get_args(Call)) - {"public"}

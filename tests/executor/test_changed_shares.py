@@ -20,8 +20,8 @@ from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChange
 from quorum.streams.executor.live_executor import _problem_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.executor.world import Clock, World, market_of
-from tests.tiers import all_pairs
+from tests.support.executor.world import Clock, World, market_of
+from tests.support.tiers import all_pairs
 
 D = Decimal
 AAA, BBB = "AAA/USDT@x", "BBB/USDT@x"

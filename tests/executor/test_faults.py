@@ -23,10 +23,11 @@ from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.events.targets import Levels
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.faults import Fault
-from tests.connectors.venues.rig import Rig
-from tests.connectors.venues.rigs import RIGS, TIERED
-from tests.executor.invariants import check_agreement, is_protected, owned
-from tests.executor.world import KilledError, World
+from tests.support.connectors.venues.rig import Rig
+from tests.support.connectors.venues.rigs import RIGS, TIERED
+from tests.support.executor.case import buy, close, outwait
+from tests.support.executor.invariants import check_agreement, is_protected, owned
+from tests.support.executor.world import KilledError, World
 
 
 @pytest.fixture(params=[TIERED[name] for name in RIGS if not name.startswith("direct")])
@@ -46,18 +47,6 @@ def world(rig: Rig) -> Iterator[World]:
     check_agreement(world)
 
 
-def buy(world: World, **terms: Any) -> None:
-    world.want("long", max_quantity=Decimal(2), stop_price=4900.0, target_price=5200.0, **terms)
-    world.run(2)
-
-
-def outwait(world: World) -> None:
-    """Run until a request that was just sent can no longer arrive."""
-    world.run(3)
-    world.advance(world.markets[world.key].in_flight_s + 5)
-    world.run(3)
-
-
 def assert_long(world: World) -> None:
     assert owned(world, world.key) == 2
     assert is_protected(world, world.key) or not world.markets[world.key].has_stops
@@ -65,11 +54,6 @@ def assert_long(world: World) -> None:
 
 def assert_flat(world: World) -> None:
     assert (owned(world, world.key), world.engine.resting, world.working()) == (Decimal(0), {}, {})
-
-
-def close(world: World) -> None:
-    world.want("flat")
-    world.run(4)
 
 
 @pytest.mark.parametrize("fault", ["lost_before", "lost_after", "error_before", "error_after", "delayed"])

@@ -27,18 +27,18 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted, RequestCopied
 from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.executor.signatures import Signer
-from tests.agents.builders import BTC
-from tests.executor.signing_topics import SigningTopics
-from tests.executor.test_duties import Case, every_kind
-from tests.executor.world import ACCOUNT
-from tests.schemas.samples import sparse
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case, every_kind
+from tests.support.executor.signing_topics import SigningTopics
+from tests.support.executor.world import ACCOUNT
+from tests.support.schemas.samples import sparse
 
 OTHER = Signer("x", "another secret")
 
 
 @pytest.fixture(autouse=True)
 def as_on_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.executor.world.Topics", SigningTopics)
+    monkeypatch.setattr("tests.support.executor.world.Topics", SigningTopics)
 
 
 def like(case: Case, model: Event, **fields: Any) -> Event:

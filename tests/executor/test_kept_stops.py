@@ -10,12 +10,11 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.streams.executor.driver import compare
-from tests.agents.builders import BTC
-from tests.executor.invariants import check_placements
-from tests.executor.simulation import Session
-from tests.executor.test_duties import Case, every_kind
-from tests.executor.test_moved_stops import move_stop
-from tests.executor.test_without_log import assert_logged, cut_off, fill, stand_by
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case, every_kind, move_stop
+from tests.support.executor.invariants import check_placements
+from tests.support.executor.simulation import Session
+from tests.support.executor.without_log import assert_logged, cut_off, fill, stand_by
 
 D = Decimal
 

@@ -12,9 +12,9 @@ from quorum.agents.common.calendar import calendars
 from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import NO_ROOM, OPPOSED, REMOVED, PositionAdjusted
-from tests.agents.builders import BTC, make_book
-from tests.executor.simulation import Session
-from tests.executor.test_duties import Case, every_kind
+from tests.support.agents.builders import BTC, make_book
+from tests.support.executor.case import Case, every_kind
+from tests.support.executor.simulation import Session
 
 D = Decimal
 either_side = pytest.mark.parametrize("kind", ["perpetual", "margin", "future with OCO"])

@@ -13,8 +13,8 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Placement
-from tests.agents.builders import BTC
-from tests.executor.test_duties import Case
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case
 
 
 @pytest.fixture(params=["spot", "margin", "future with OCO"])

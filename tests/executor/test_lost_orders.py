@@ -17,17 +17,16 @@ from quorum.streams.desk.bookhost import BookHost, unanswered
 from quorum.streams.executor.driver import compare
 from quorum.streams.executor.request_copies import ADVICE, Copier
 from quorum.streams.executor.topics import history_of
-from tests.agents.builders import BTC
-from tests.executor.signing_topics import SigningTopics
-from tests.executor.test_duties import Case, every_kind
-from tests.executor.test_moved_stops import move_stop
-from tests.executor.test_owner import long, status
-from tests.executor.world import World
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case, every_kind, move_stop
+from tests.support.executor.owner import long, status
+from tests.support.executor.signing_topics import SigningTopics
+from tests.support.executor.world import World
 
 
 @pytest.fixture(autouse=True)
 def as_on_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.executor.world.Topics", SigningTopics)
+    monkeypatch.setattr("tests.support.executor.world.Topics", SigningTopics)
 
 
 def lose(case: Case, kept: int = 0) -> Case:

@@ -14,16 +14,16 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.streams.executor.missed_trades import MissedTrade, read_statement, records_of
-from tests.agents.builders import BTC
-from tests.executor.signing_topics import SigningTopics
-from tests.executor.test_duties import Case
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case
+from tests.support.executor.signing_topics import SigningTopics
 
 KIND = "margin"
 
 
 @pytest.fixture(autouse=True)
 def as_on_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.executor.world.Topics", SigningTopics)
+    monkeypatch.setattr("tests.support.executor.world.Topics", SigningTopics)
 
 
 def resting() -> Case:

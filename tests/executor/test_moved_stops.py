@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
 from decimal import Decimal
 from unittest.mock import Mock
 
@@ -11,29 +10,9 @@ import pytest
 
 from quorum.agents.common.order import NOT_RESTING
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import OrderReport, Placement, Refusal
-from tests.agents.builders import BTC
-from tests.executor.simulation import Session
-from tests.executor.test_duties import Case, every_kind
-
-NEW = Decimal(95)
-
-
-def move_stop(case: Case, *, is_refused: bool = False) -> list[object]:
-    """Request a stop at 95 for the one at 90. Return what rested at the venue whenever it was placed."""
-    place, rested = case.venue.place, list[object]()
-
-    def watched(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
-        if placements[0].trigger_price == NEW:
-            rested.append(case.stops())
-            if is_refused:
-                return Refusal(kind="invalid", reason="no")
-        return place(placements)
-
-    vars(case.venue)["place"] = watched
-    case.exit("new", role="stop", order_type="stop", trigger_price=NEW, protects="entry", replaces="stop")
-    case.run(3)
-    return rested
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case, every_kind, move_stop
+from tests.support.executor.simulation import Session
 
 
 @every_kind

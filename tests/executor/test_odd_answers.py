@@ -12,10 +12,10 @@ from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.testkit.venue.server import Request, Response
-from tests.connectors.venues.rigs import RIGS
-from tests.executor.invariants import check_agreement, is_protected, owned
-from tests.executor.test_faults import buy, outwait
-from tests.executor.world import World
+from tests.support.connectors.venues.rigs import RIGS
+from tests.support.executor.case import buy, outwait
+from tests.support.executor.invariants import check_agreement, is_protected, owned
+from tests.support.executor.world import World
 
 pytestmark = pytest.mark.slow
 ODD_CODE = Response(200, {"retCode": 110999, "code": "1", "data": [{"sCode": "51999", "sMsg": "no"}]})

@@ -23,7 +23,7 @@ from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.broker import Broker, Session, stock, time_on
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.server import ResponseError, serve
-from tests.executor.world import ACCOUNT, Clock, World
+from tests.support.executor.world import ACCOUNT, Clock, World
 
 pytestmark = pytest.mark.slow
 MONDAY, TUESDAY = date(2024, 3, 4), date(2024, 3, 5)

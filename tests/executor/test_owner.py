@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from decimal import Decimal
 from functools import partial
 from typing import Any
 
@@ -12,44 +11,16 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.entries import BESIDE_OWNER
 from quorum.agents.executor.messages import Kill
-from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import Placement
 from quorum.streams.executor.live_executor import _problem_of
 from quorum.testkit.venue.account import Order
-from tests.agents.builders import BTC
-from tests.executor.invariants import check_agreement, check_ownership
-from tests.executor.test_duties import Case, every_kind
-from tests.executor.test_moved_stops import move_stop
-
-D = Decimal
-
-
-def long(kind: str = "spot", owners: int = 0) -> Case:
-    """Return a book that holds 2 with a stop at 90, beside the owner's holding."""
-    coins = owners if "spot" in kind else 0
-    case = Case(kind, coins, other_holdings={BTC: D(coins)})
-    if owners and not coins:
-        case.engine.trade_manually(BTC, "buy", D(owners))
-    case.want("long", max_quantity=D(2), stop_price=90.0)
-    case.run(3)
-    return case
-
-
-def status(case: Case) -> tuple[Any, ...]:
-    """Return the book's position, its stops at the venue, and the breaker that halts it."""
-    return (
-        case.booked(),
-        case.stops(),
-        case.open_breaker() or None,
-    )
-
-
-def kill(case: Case) -> None:
-    case.tell(KillSwitchPulled, "book", operator="ann")
-    case.run(15)
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case, every_kind, move_stop
+from tests.support.executor.invariants import check_agreement, check_ownership
+from tests.support.executor.owner import D, kill, long, status
 
 
 @pytest.mark.slow

@@ -10,8 +10,8 @@ from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.executor.test_duties import Case
-from tests.executor.world import ACCOUNT, Clock, World, market_of
+from tests.support.executor.case import Case
+from tests.support.executor.world import ACCOUNT, Clock, World, market_of
 
 
 def test_a_stop_that_is_put_off_again_and_again_is_reported_and_still_placed() -> None:

@@ -8,9 +8,9 @@ import pytest
 
 from quorum.schemas.book.book import Book
 from quorum.streams.executor import live_executor
-from tests.agents.builders import BTC, make_book
-from tests.executor.test_duties import Case
-from tests.streams.accounts import with_account
+from tests.support.agents.builders import BTC, make_book
+from tests.support.executor.case import Case
+from tests.support.streams.accounts import with_account
 
 
 def book_of(session: str, limit: int) -> Book:

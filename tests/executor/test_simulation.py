@@ -14,9 +14,9 @@ from quorum.agents.executor.state import InstrumentState, State
 from quorum.agents.executor.tasks import Rank, Task
 from quorum.agents.executor.trades import on_funding
 from quorum.schemas.venue import FundingReport
-from tests.executor.simulation import Session
-from tests.executor.world import Topics
-from tests.tiers import sampled
+from tests.support.executor.simulation import Session
+from tests.support.executor.world import Topics
+from tests.support.tiers import sampled
 
 
 def _book_all_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:

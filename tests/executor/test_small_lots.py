@@ -17,10 +17,10 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.agents.builders import BTC
-from tests.executor.invariants import check_agreement
-from tests.executor.world import ACCOUNT, Clock, World, market_of
-from tests.strategies.rules import rule_file
+from tests.support.agents.builders import BTC
+from tests.support.executor.invariants import check_agreement
+from tests.support.executor.world import ACCOUNT, Clock, World, market_of
+from tests.support.strategies.rules import rule_file
 
 D = Decimal
 

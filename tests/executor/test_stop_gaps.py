@@ -16,13 +16,12 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.streams.executor.live_executor import wind_down
 from quorum.testkit.venue.faults import Fault
-from tests.agents.builders import BTC
-from tests.connectors.venues.rigs import RIGS
-from tests.executor.invariants import check_agreement, is_protected
-from tests.executor.test_duties import Case
-from tests.executor.test_moved_stops import move_stop
-from tests.executor.test_without_log import assert_logged, cut_off, fill, stand_by
-from tests.executor.world import World
+from tests.support.agents.builders import BTC
+from tests.support.connectors.venues.rigs import RIGS
+from tests.support.executor.case import Case, move_stop
+from tests.support.executor.invariants import check_agreement, is_protected
+from tests.support.executor.without_log import assert_logged, cut_off, fill, stand_by
+from tests.support.executor.world import World
 
 D = Decimal
 ATTACHING = ["okx", "hyperliquid", "alpaca"]

@@ -7,35 +7,17 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.faults import Fault
-from tests.agents.builders import BTC
-from tests.executor.test_duties import Case
-from tests.executor.test_without_log import assert_logged, cut_off, fill, stand_by
-from tests.tiers import all_pairs
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case
+from tests.support.executor.triggered_stops import KINDS, fail, kinds, seconds_with_stop
+from tests.support.executor.without_log import assert_logged, cut_off, fill, stand_by
+from tests.support.tiers import all_pairs
 
 D = Decimal
-KINDS = ["spot", "perpetual", "margin"]
 FAILURES = ["lost", "busy", "invalid"]
-kinds = pytest.mark.parametrize("kind", KINDS)
 failures = pytest.mark.parametrize("how", FAILURES)
-
-
-def fail(case: Case, how: str, order_type: str = "market") -> list[Placement]:
-    """Have every order of a type fail, and return the list to which they are added."""
-
-    def failing(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
-        if placements[0].order_type != order_type:
-            return place(placements)
-        tries.extend(placements)
-        if how == "lost":
-            raise VenueError("no answer")
-        return Refusal(kind="busy" if how == "busy" else "invalid", reason="no")
-
-    place, tries = case.venue.place, list[Placement]()
-    vars(case.venue)["place"] = failing
-    return tries
 
 
 def beyond_its_stop(case: Case) -> Case:
@@ -52,14 +34,6 @@ def strike_the_close(case: Case, fault: Fault) -> None:
         return place(placements)
 
     place, vars(case.venue)["place"] = case.venue.place, striking
-
-
-def seconds_with_stop(case: Case, seconds: int) -> int:
-    count = 0
-    for _ in range(seconds):
-        case.run(1)
-        count += case.stops() == [(2, 90)]
-    return count
 
 
 @all_pairs({"kind": KINDS, "how": FAILURES, "restarts": [False, True]})

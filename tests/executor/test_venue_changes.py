@@ -22,13 +22,13 @@ from quorum.schemas.venue import Placement, Quote, Refusal
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.agents.builders import BTC, ETH
-from tests.connectors.venues.rig import Rig
-from tests.connectors.venues.rigs import RIGS
-from tests.executor.invariants import check_agreement, is_protected, owned
-from tests.executor.test_duties import every_kind
-from tests.executor.world import KINDS, Clock, World, market_of
-from tests.tiers import all_pairs
+from tests.support.agents.builders import BTC, ETH
+from tests.support.connectors.venues.rig import Rig
+from tests.support.connectors.venues.rigs import RIGS
+from tests.support.executor.case import every_kind
+from tests.support.executor.invariants import check_agreement, is_protected, owned
+from tests.support.executor.world import KINDS, Clock, World, market_of
+from tests.support.tiers import all_pairs
 
 pytestmark = pytest.mark.slow
 

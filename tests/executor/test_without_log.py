@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from decimal import Decimal
 from unittest.mock import Mock
 
 import pytest
@@ -13,15 +12,11 @@ from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
-from quorum.streams.executor.driver import Standby
 from quorum.testkit.venue.faults import Fault
-from tests.agents.builders import BTC
-from tests.executor.invariants import check_lives, check_placements
-from tests.executor.simulation import Session
-from tests.executor.test_duties import Case
-from tests.executor.world import MAX_CALLS_AT_ONCE, World
-
-D = Decimal
+from tests.support.agents.builders import BTC
+from tests.support.executor.case import Case
+from tests.support.executor.simulation import Session
+from tests.support.executor.without_log import D, assert_logged, cut_off, fill, stand_by
 
 
 @pytest.fixture(params=["spot", "spot with OCO", "perpetual", "margin"])
@@ -29,32 +24,6 @@ def case(request: pytest.FixtureRequest) -> Case:
     case = Case(request.param)
     case.engine.unique_ids = "none"
     return case.able(locks_position=True) if request.param == "margin" else case
-
-
-def cut_off(case: Case) -> Standby:
-    """Rest an entry with a stop 9 below its first fill, and take the log from the executor."""
-    case.exit("stop", role="stop", order_type="stop", trigger_distance=D(9), protects="entry")
-    case.order(limit_price=D(99))
-    assert case.driver
-    standby, case.driver = case.driver.standby, None
-    return standby
-
-
-def stand_by(case: World, standby: Standby, seconds: int = 12) -> None:
-    for _ in range(seconds):
-        case.advance(1)
-        assert not all(standby.work() for _ in range(MAX_CALLS_AT_ONCE))
-
-
-def fill(case: Case, quantity: str = "2") -> None:
-    case.engine.fill(case.engine.orders[1], D(quantity))
-
-
-def assert_logged(case: Case) -> None:
-    case.run(30)
-    check_lives(case.orders, case.fills)
-    check_placements(case.orders, case.fills, case.engine)
-    assert not case.differences()
 
 
 @pytest.mark.parametrize("is_hit", [False, True])

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fuzz.books import CANARY, SECRETS, cases, outcome
-from tests.tiers import sized
+from tests.support.fuzz.books import CANARY, SECRETS, cases, outcome
+from tests.support.tiers import sized
 
 
 @pytest.fixture(autouse=True)
@@ -19,7 +19,7 @@ def _secrets(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_an_untrusted_book_feed_or_prompt_file_is_loaded_or_rejected(tmp_path: Path) -> None:
-    """`python -m tests.fuzz.books` tries more files and shows those that fail."""
+    """`python -m tests.support.fuzz.books` tries more files and shows those that fail."""
     outcomes = Counter(outcome(case, tmp_path) for case in cases(seed=1, count=sized(600, nightly=3_000)))
     assert min(outcomes[end] for end in ("opened", "loaded", "refused")) > sized(10, nightly=100), outcomes
 

@@ -13,10 +13,10 @@ from quorum.connectors.feeds.webhook import Webhook
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.pages import serve
-from tests.connectors.feeds.texts_told import RecordingSink, running, until
-from tests.fuzz.ports import KEY, NOW, SECRET, Case, cases
-from tests.patience import PATIENCE_S
-from tests.tiers import sized
+from tests.support.connectors.feeds.texts_told import RecordingSink, running, until
+from tests.support.fuzz.ports import KEY, NOW, SECRET, Case, cases
+from tests.support.patience import PATIENCE_S
+from tests.support.tiers import sized
 
 HOST = "127.0.0.1"
 

@@ -12,10 +12,10 @@ from jsonschema import Draft202012Validator
 from quorum.connectors.models.answers import ANSWER_SCHEMA, OPTIONAL, AnswerError, parse
 from quorum.connectors.models.provider import CallError
 from quorum.connectors.voters.protocol import Opinion
-from tests.connectors.models.asking import keys
-from tests.fuzz.replies import Case, Services, cases
-from tests.patience import cpu_limit
-from tests.tiers import sized
+from tests.support.connectors.models.asking import keys
+from tests.support.fuzz.replies import Case, Services, cases
+from tests.support.patience import cpu_limit
+from tests.support.tiers import sized
 
 __all__ = ["keys"]
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from pathlib import Path
 
-from tests.cli.commands import quorum
-from tests.fuzz.damage import tried
-from tests.fuzz.runs import cases, outcome, write
-from tests.tiers import sized
+from tests.support.cli.commands import quorum
+from tests.support.fuzz.damage import tried
+from tests.support.fuzz.runs import cases, outcome, write
+from tests.support.tiers import sized
 
 
 def test_a_damaged_run_is_read_or_rejected(tmp_path: Path) -> None:
-    """`python -m tests.fuzz.runs` tries more cases and shows the first that fails."""
+    """`python -m tests.support.fuzz.runs` tries more cases and shows the first that fails."""
     outcomes = Counter(tried(outcome, case, tmp_path) for case in cases(seed=1, count=sized(25, nightly=100)))
     assert min(outcomes["read"], outcomes["refused"]) > sized(2, nightly=20), outcomes
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from functools import partial
 
-from tests.fuzz.topics import Cluster, cases
-from tests.patience import cpu_limit
-from tests.tiers import sized
+from tests.support.fuzz.topics import Cluster, cases
+from tests.support.patience import cpu_limit
+from tests.support.tiers import sized
 
 MAX_WORK = 10
 """Processor time of a case, in the reference jobs of `cpu_limit`."""

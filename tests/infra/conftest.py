@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-Tool = Callable[..., str]
+from tests.support.infra.tools import Tool
 
 
 @pytest.fixture(scope="session")

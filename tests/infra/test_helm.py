@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.infra.commands import kafka_of, parse, user_of, worker_roles
-from tests.infra.conftest import Tool
+from tests.support.infra.commands import kafka_of, parse, user_of, worker_roles
+from tests.support.infra.tools import Tool
 
 CHART = Path(__file__).parents[2] / "deploy" / "helm" / "quorum"
 VALUES = ("--values", CHART / "ci" / "everything-values.yaml")

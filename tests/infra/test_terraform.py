@@ -22,8 +22,8 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.policy import SEVEN_YEARS_DAYS
 from quorum.schemas.topics import Role
 from quorum.storage.book.files import load_book
-from tests.infra.commands import kafka_of, parse, user_of, worker_roles
-from tests.infra.conftest import Tool
+from tests.support.infra.commands import kafka_of, parse, user_of, worker_roles
+from tests.support.infra.tools import Tool
 
 MODULE = Path(__file__).parents[2] / "deploy" / "terraform"
 FOR_MOTO = """

@@ -19,9 +19,9 @@ from quorum.cli.live.book_files import load_live_book
 from quorum.connectors.files.calendars import names
 from quorum.storage.book.definitions import definitions_in
 from quorum.storage.book.files import load_book
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates
-from tests.instruments.user import FREE, JUNE, User, bars, sessions
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import dates
+from tests.support.instruments.user import FREE, JUNE, User, bars, sessions
 
 RATES = "calc_time,funding_interval_hours,last_funding_rate\n" + "".join(
     f"{1717372800000 + n * 28_800_000},8,0.001\n" for n in range(30)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.instruments.user import User, bars
+from tests.support.instruments.user import User, bars
 
 
 def test_a_repeated_close_on_a_holiday_raises_no_alarm(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from tests.cli.markets import dates
-from tests.instruments.user import User, bars, sessions
+from tests.support.cli.markets import dates
+from tests.support.instruments.user import User, bars, sessions
 
 MARKETS = [
     ("ABC", "XNYS", "XYZ"),

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NoReturn
 
 import pytest
 from msgspec import structs
@@ -23,10 +22,11 @@ from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import FOREVER, Kafka
-from tests.integration.containers import IMAGE, ContainerBroker
-from tests.kafka import SHARED, create_topics_of, shared_broker, storage
+from tests.support.integration.containers import IMAGE, ContainerBroker
+from tests.support.integration.fixtures import NO_KAFKA, _jdk, _miss
+from tests.support.kafka import SHARED, create_topics_of, shared_broker, storage
 
-NO_KAFKA = "no Kafka: "
+__all__ = ["_jdk"]
 
 
 @pytest.fixture(scope="session")
@@ -65,13 +65,6 @@ def kafka(broker: Kafka, request: pytest.FixtureRequest) -> Iterator[Kafka]:
     delete_topics(kafka)
 
 
-@pytest.fixture(scope="session")
-def _jdk() -> None:
-    """Skip tests that start their own brokers if this machine cannot run one."""
-    if reason := what_is_missing():
-        _miss(reason)
-
-
 @pytest.fixture
 def make_broker(_jdk: None, tmp_path: Path) -> Iterator[Callable[..., Broker]]:
     """Yield a function that starts a broker which the test may kill and restart; it is stopped at the end.
@@ -96,12 +89,6 @@ def three_brokers(running_cluster: ThreeBrokers) -> ThreeBrokers:
     """The module's replicated cluster, with all brokers in sync. A test may leave some of them dead."""
     running_cluster.heal()
     return running_cluster
-
-
-def _miss(reason: str) -> NoReturn:
-    if os.environ.get("QUORUM_REQUIRE_KAFKA") == "1":
-        pytest.fail(f"{NO_KAFKA}{reason}")
-    pytest.skip(f"{NO_KAFKA}{reason}")
 
 
 def _docker_runs() -> bool:

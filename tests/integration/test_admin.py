@@ -16,7 +16,7 @@ from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.topic_rules import MS_PER_DAY
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.patience import PATIENCE_S, wait_for
 
 
 @pytest.fixture

@@ -14,7 +14,6 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from benchmarks.pinned import pinned
 from deploy.kafka.broker import free_port
 from quorum.archive.lake.chain_elements import Manifest
 from quorum.connectors.alerts.message import REPEAT
@@ -32,13 +31,14 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake import archiver, segments
 from quorum.streams.models.budgets import alert_of
 from quorum.streams.ops.command_signing import public_key
-from tests.cli.commands import quorum
-from tests.connectors.bot_api import ANN, bot_api
-from tests.connectors.receivers import HttpReceiver, running
-from tests.integration.lakes import TextPublisher, archiving
-from tests.integration.session import Session, settings_of
-from tests.patience import PATIENCE_S
-from tests.schemas.samples import sparse
+from tests.support.cli.commands import quorum
+from tests.support.connectors.bot_api import ANN, bot_api
+from tests.support.connectors.receivers import HttpReceiver, running
+from tests.support.integration.lakes import TextPublisher, archiving
+from tests.support.integration.session import Session, settings_of
+from tests.support.patience import PATIENCE_S
+from tests.support.pinned import pinned
+from tests.support.schemas.samples import sparse
 
 BTC = "BTC/USD@synthetic"
 PATIENT = "from quorum.connectors.alerts import transports; transports.TIMEOUT_S = 600"

@@ -35,12 +35,12 @@ from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
-from tests.agents.builders import BTC
-from tests.api.conftest import run  # noqa: F401 - a fixture
-from tests.api.serving import Server
-from tests.cli.commands import ROOT
-from tests.integration.served import serving_live
-from tests.patience import PATIENCE_S
+from tests.support.agents.builders import BTC
+from tests.support.api.fixtures import run  # noqa: F401 - a fixture
+from tests.support.api.serving import Server
+from tests.support.cli.commands import ROOT
+from tests.support.integration.served import serving_live
+from tests.support.patience import PATIENCE_S
 
 PUBLIC = {"/login", "/login.js", "/login.css"}
 COMMANDS = "/api/v1/books/{book}/commands"

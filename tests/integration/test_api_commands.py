@@ -15,11 +15,11 @@ from quorum.api import idempotent_commands
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled, RulesChanged
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.command_signing import public_key
-from tests.api.serving import serving
-from tests.integration.served import serving_live
-from tests.integration.test_control import entries
-from tests.integration.test_status import BOOK, deciding, sequencing
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.api.serving import serving
+from tests.support.integration.control import entries
+from tests.support.integration.served import serving_live
+from tests.support.integration.threads import BOOK, deciding, sequencing
+from tests.support.patience import PATIENCE_S, wait_for
 
 
 def send(caller: httpx2.Client, command: str, key: str = "", **more: Any) -> dict[str, Any]:

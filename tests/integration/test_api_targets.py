@@ -7,8 +7,8 @@ import time
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
-from tests.api.test_targets import BOOK, COIN, URL
-from tests.integration.served import serving_live
+from tests.support.api.targets import BOOK, COIN, URL
+from tests.support.integration.served import serving_live
 
 
 def test_the_newest_target_counts_and_an_older_one_is_refused(kafka: Kafka) -> None:

@@ -23,10 +23,9 @@ from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.lake.restore import restore
-from tests.conftest import on_servers
-from tests.faultproxy import Fault, FaultProxy
-from tests.integration.kills import kill_at_random
-from tests.integration.lakes import (
+from tests.support.faultproxy import Fault, FaultProxy
+from tests.support.integration.kills import kill_at_random
+from tests.support.integration.lakes import (
     TextPublisher,
     all_records,
     archiving,
@@ -37,8 +36,9 @@ from tests.integration.lakes import (
     start_archiver,
     wait_for,
 )
-from tests.integration.session import ARCHIVE, Session, archived_events, sample_events, write_live_book
-from tests.patience import PATIENCE_S
+from tests.support.integration.session import ARCHIVE, Session, archived_events, sample_events, write_live_book
+from tests.support.patience import PATIENCE_S
+from tests.support.s3 import on_servers
 
 
 def test_archives_every_record_unchanged(kafka: Kafka, tmp_path: Path) -> None:

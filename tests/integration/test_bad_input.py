@@ -48,8 +48,8 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.raw_records import MAX_PAYLOAD_BYTES
-from tests.integration.session import Session, write_live_book
-from tests.patience import PATIENCE_S
+from tests.support.integration.session import Session, write_live_book
+from tests.support.patience import PATIENCE_S
 
 BTC = "BTC/USD@synthetic"
 BAR = {"open": 9.0, "high": 9.0, "low": 9.0, "close": 9.0, "volume": 1.0, "interval_ns": 60 * NS_PER_S}

@@ -16,10 +16,10 @@ from quorum.schemas.events import control
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
-from tests.agents.builders import make_book
-from tests.agents.scenarios.test_lessons import LEARN
-from tests.api.serving import Server, serving
-from tests.browser.browsing import (
+from tests.support.agents.builders import make_book
+from tests.support.agents.lessons import LEARN
+from tests.support.api.serving import Server, serving
+from tests.support.browser.browsing import (
     DEFUSED,
     HOSTILE,
     MARKUP,
@@ -30,13 +30,13 @@ from tests.browser.browsing import (
     tile,
     visit,
 )
-from tests.browser.conftest import browser, complaints, tab
-from tests.browser.live import BOOK, request_trade, send, tick, tweet
-from tests.integration.served import serving_live
-from tests.integration.test_control import entries
-from tests.integration.test_nightly import experienced
-from tests.integration.test_status import deciding, patiently, sequencing
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.browser.fixtures import browser, complaints, tab
+from tests.support.browser.live import BOOK, request_trade, send, tick, tweet
+from tests.support.integration.control import entries
+from tests.support.integration.experience import experienced
+from tests.support.integration.served import serving_live
+from tests.support.integration.threads import deciding, patiently, sequencing
+from tests.support.patience import PATIENCE_S, wait_for
 
 __all__ = ["browser", "complaints", "tab"]
 

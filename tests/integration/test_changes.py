@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -28,8 +27,9 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
-from tests.integration.session import ROOT, Session, sample_events, write_live_book
-from tests.patience import PATIENCE_S
+from tests.support.integration.releases import other_release
+from tests.support.integration.session import ROOT, Session, sample_events, write_live_book
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
 
@@ -119,16 +119,6 @@ def test_editing_a_running_book_keeps_its_positions(kafka: Kafka, tmp_path: Path
     alerts = (tmp_path / "alpha" / "log" / "alerts.jsonl").read_text(encoding="utf-8")
     assert "reconcile" not in alerts
     assert "ProcessingFailed" not in alerts
-
-
-def other_release(folder: Path) -> Path:
-    """Return a copy of the source tree that decides differently: its positions are half as large."""
-    shutil.copytree(ROOT / "quorum", folder / "quorum")
-    path = folder / "quorum" / "agents" / "goals" / "sizer.py"
-    code, statement = path.read_text(encoding="utf-8"), "exact(desk.order_pct())"
-    assert statement in code
-    path.write_text(code.replace(statement, f"{statement} / 2"), encoding="utf-8")
-    return folder
 
 
 def test_a_new_release_keeps_positions_and_each_release_audits_its_part(kafka: Kafka, tmp_path: Path) -> None:

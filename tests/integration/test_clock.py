@@ -24,11 +24,11 @@ from quorum.streams.kafka.reading import newest_progress, read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.kafka_log import KafkaLog
-from tests.agents.builders import BTC
-from tests.integration.commits import wait_for_commits
-from tests.integration.test_executor import recreate_topic
-from tests.integration.test_status import BOOK, PARTITION, deciding
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.agents.builders import BTC
+from tests.support.integration.commits import wait_for_commits
+from tests.support.integration.executor import recreate_topic
+from tests.support.integration.threads import BOOK, PARTITION, deciding
+from tests.support.patience import PATIENCE_S, wait_for
 
 HOUR = 3_600 * NS_PER_S
 

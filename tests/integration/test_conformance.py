@@ -28,10 +28,10 @@ from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import judge
 from quorum.testkit.conformance.script import play
 from quorum.testkit.conformance.stage import KafkaStage
-from tests.integration.session import ROOT, write_live_book
-from tests.integration.venues import as_desk
-from tests.patience import PATIENCE_S
-from tests.streams.accounts import REAL_BOOK
+from tests.support.integration.session import ROOT, write_live_book
+from tests.support.integration.venues import as_desk
+from tests.support.patience import PATIENCE_S
+from tests.support.streams.accounts import REAL_BOOK
 
 QUORUM = [sys.executable, "-c", "from quorum.cli.main import run; run()"]
 FILLS_WHOLE = {"rest"}

@@ -6,13 +6,12 @@ import json
 import re
 import time
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
 
 from quorum.schemas.base import NS_PER_S, Event, derived_event
-from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import (
     BookPaused,
     KillSwitchPulled,
@@ -23,21 +22,18 @@ from quorum.schemas.events.control import (
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, Side
-from quorum.schemas.topics import JOURNAL, ORDERS
+from quorum.schemas.topics import ORDERS
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import unpack
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import positions_of
-from tests.agents.builders import BTC, bar, make_book
-from tests.cli.commands import CommandResult, quorum
-from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing
-from tests.patience import wait_for
-from tests.schemas.samples import full
-
-E = TypeVar("E", bound=Event)
+from tests.support.agents.builders import BTC, bar, make_book
+from tests.support.cli.commands import CommandResult, quorum
+from tests.support.integration.control import entries
+from tests.support.integration.threads import BOOK, PARTITION, deciding, patiently, sequencing
+from tests.support.patience import wait_for
+from tests.support.schemas.samples import full
 
 
 @pytest.fixture(autouse=True)
@@ -49,12 +45,6 @@ def _environment(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
 def entry(kafka: Kafka, seq: int) -> object:
     """Return an entry of the book's journal."""
     return next(event for event in entries(kafka, Event) if event.seq == seq)
-
-
-def entries(kafka: Kafka, kind: type[E]) -> list[E]:
-    """Return the entries of a type in the book's journal."""
-    frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, PARTITION, 0))
-    return [event for frame in frames for event in map(decode_own, unpack(frame)) if isinstance(event, kind)]
 
 
 def reported_seq(ended: CommandResult) -> int:

@@ -19,10 +19,10 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.processing.feed_host import FeedHost
 from quorum.streams.processing.file_feed import Files
-from tests.cli.commands import quorum
-from tests.connectors.feeds.servers import Binance, Item
-from tests.integration.feeding import fed
-from tests.integration.lakes import PLACES, archiving, assert_same, behind, on_kafka, wait_for
+from tests.support.cli.commands import quorum
+from tests.support.connectors.feeds.servers import Binance, Item
+from tests.support.integration.feeding import fed
+from tests.support.integration.lakes import PLACES, archiving, assert_same, behind, on_kafka, wait_for
 
 pytestmark = pytest.mark.nightly
 

@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -16,31 +15,27 @@ import msgspec
 import pytest
 from confluent_kafka import Producer
 
-from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.progress import processed
 from quorum.streams.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers, pack
-from tests.agents.builders import clock, make_input
-from tests.patience import PATIENCE_S
-from tests.streams.papers import History, replayed
-from tests.tiers import sampled
+from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
+from tests.support.agents.builders import clock, make_input
+from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish
+from tests.support.patience import PATIENCE_S
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("desk")
 
 ROOT = Path(__file__).parents[2]
-HISTORY = replayed(3, 150)
-PARTITION = partition_of(HISTORY.book.name)
 NEIGHBOR = next(name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION)
 CHILD = """
 import json, os, signal, sys
@@ -51,7 +46,7 @@ from quorum.streams.desk.progress import processed
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.schemas.topics import JOURNAL
-from tests.replay.market import book_of
+from tests.support.replay.market import book_of
 
 arguments = json.loads(sys.argv[1])
 desk.SNAPSHOT_EVERY_NS = arguments["snapshot_every_ns"]
@@ -75,61 +70,12 @@ for message in read_back(kafka, JOURNAL, arguments["partition"], arguments["offs
 """
 
 
-def publish(kafka: Kafka, history: History, seed: int) -> list[int]:
-    """Publish a journal; return the last entry of each record, indexed by the record's offset."""
-    producer, rng, lo, last = Producer(kafka.producer()), Random(seed), 0, []
-    while lo < len(history.journal):
-        hi = min(len(history.journal), lo + rng.randint(1, 12))
-        frame = [encode(entry) for entry in history.journal[lo:hi]]
-        producer.produce(
-            kafka.name(JOURNAL),
-            partition=PARTITION,
-            value=pack(frame),
-            headers=frame_headers(Position({history.book.name: hi}, {}), len(frame)),
-        )
-        last.append(hi)
-        lo = hi
-    producer.flush()
-    return last
-
-
-def expected() -> list[Event]:
-    return BookHost(HISTORY.book.name, HISTORY.book).feed([decode_own(encode(entry)) for entry in HISTORY.journal])
-
-
-def outputs(kafka: Kafka) -> dict[str, list[bytes]]:
-    """Return the records in the book's partition of each topic that its desk writes to."""
-    return {
-        topic: [message.value() or b"" for message in read_back(kafka, topic, PARTITION, 0)]
-        for topic in by_topic(expected())
-    }
-
-
-def by_topic(events: Sequence[Event]) -> dict[str, list[bytes]]:
-    found: dict[str, list[bytes]] = {}
-    for event in events:
-        if TOPIC_OF[type(event)] in BY_BOOK:
-            found.setdefault(TOPIC_OF[type(event)], []).append(encode(event))
-    return found
-
-
 def once(found: dict[str, list[bytes]]) -> dict[str, list[bytes]]:
     return {topic: list(dict.fromkeys(lines)) for topic, lines in found.items()}
 
 
 def duplicates(found: dict[str, list[bytes]]) -> int:
     return sum(count - 1 for lines in found.values() for count in Counter(lines).values())
-
-
-def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartition:
-    """Let a new desk process the journal from a given record."""
-    book = msgspec.structs.replace(HISTORY.book, **changes)
-    publisher = Publisher(kafka)
-    desk = DeskPartition(kafka, PARTITION, [book], publisher)
-    for message in read_back(kafka, JOURNAL, PARTITION, start):
-        desk.process([JournalRecord.of(message)])
-    publisher.confirm()
-    return desk
 
 
 @pytest.mark.nightly

@@ -19,7 +19,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk import app as application
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.live import DeskPart
-from tests.patience import PATIENCE_S, is_reached
+from tests.support.patience import PATIENCE_S, is_reached
 
 pytestmark = pytest.mark.nightly
 

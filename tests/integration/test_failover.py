@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.failover import BOOKS, FAULTS, trading
-from benchmarks.failover_checks import at_venue, in_log
 from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import partition_of
-from tests.patience import PATIENCE_S
+from tests.support.integration.failover import BOOKS, FAULTS, trading
+from tests.support.integration.failover_checks import at_venue, in_log
+from tests.support.patience import PATIENCE_S
 
 
 def test_nothing_is_lost_or_doubled_when_the_journals_leader_dies(three_brokers: ThreeBrokers, tmp_path: Path) -> None:

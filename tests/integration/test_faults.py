@@ -12,8 +12,6 @@ from unittest.mock import Mock
 import pytest
 from confluent_kafka import KafkaException
 
-from benchmarks.fault_kinds import limit_snapshots
-from benchmarks.faults import Result, SessionRunner
 from deploy.kafka.broker import Broker
 from quorum.schemas.base import market_id
 from quorum.schemas.book.book import Book
@@ -27,8 +25,10 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
-from tests.integration.session import write_live_book
-from tests.patience import PATIENCE_S
+from tests.support.integration.fault_kinds import limit_snapshots
+from tests.support.integration.faults import Result, SessionRunner
+from tests.support.integration.session import write_live_book
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
 

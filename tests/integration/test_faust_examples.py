@@ -20,8 +20,8 @@ from quorum.schemas.topics import DEAD_LETTERS, ORDERS, TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import read_events
 from quorum.streams.kafka.settings import Kafka, partition_of
-from tests.integration.session import ROOT, Session
-from tests.serializers import framed
+from tests.support.integration.session import ROOT, Session
+from tests.support.serializers import framed
 
 BTC = "BTC/USD@testvenue"
 BOOK = f"""

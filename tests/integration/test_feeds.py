@@ -10,16 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.realdata import REAL_DATA
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.processing.feed_host import newest_events
-from tests.conftest import MISSING_DATA
-from tests.connectors.feeds.servers import Binance, Item, binance_ticks
-from tests.integration.feeding import fed, published, wait_for_published
-from tests.integration.session import ROOT
+from tests.support.connectors.feeds.servers import Binance, Item, binance_ticks
+from tests.support.integration.feeding import fed, published, wait_for_published
+from tests.support.integration.session import ROOT
+from tests.support.realdata import MISSING_DATA, REAL_DATA
 
 pytestmark = pytest.mark.nightly
 

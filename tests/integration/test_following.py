@@ -15,12 +15,12 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.topic_watcher import KafkaFollower
-from tests.patience import PATIENCE_S
-from tests.reports.timeline.test_state import filled
-from tests.simulation.harness import (
+from tests.support.patience import PATIENCE_S
+from tests.support.reports.timeline.live_runs import filled
+from tests.support.simulation.harness import (
     with_changes,
 )
-from tests.simulation.hostile import Run
+from tests.support.simulation.hostile import Run
 
 pytestmark = pytest.mark.nightly
 

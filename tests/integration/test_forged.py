@@ -9,10 +9,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from confluent_kafka import Producer
 from msgspec.structs import replace
 
-from benchmarks.fuzz_wire import Raw, RawProducer
 from quorum.schemas.codec import decode, decode_own, encode
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.execution import OrderRequested
@@ -27,22 +25,18 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.command_signing import public_key
 from quorum.streams.paper.executor import PaperExecutor
-from tests.agents.builders import make_book
-from tests.integration import test_desk, test_executor
-from tests.integration.test_status import deciding, patiently, sequencing
-from tests.patience import wait_for
-from tests.schemas.samples import full, sparse
-from tests.streams.papers import History, replayed
+from tests.support.agents.builders import make_book
+from tests.support.fuzz.wire import Raw, RawProducer
+from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish
+from tests.support.integration.executor import canonical, running, wait_for_fills
+from tests.support.integration.executor import publish as publish_orders
+from tests.support.integration.forging import forge
+from tests.support.integration.threads import deciding, patiently, sequencing
+from tests.support.patience import wait_for
+from tests.support.schemas.samples import full, sparse
+from tests.support.streams.papers import History, replayed
 
 GARBAGE = (b"", b"\x00\xff", b"{}", b'{"type":"Unheard"}', b"[" * 100_000, encode(full(BookPaused)))
-
-
-def forge(kafka: Kafka, topic: str, partition: int, *values: bytes) -> None:
-    """Write raw records, as any producer can."""
-    producer = Producer(kafka.producer())
-    for value in values:
-        producer.produce(kafka.name(topic), value=value, partition=partition)
-    producer.flush()
 
 
 def alerts(kafka: Kafka) -> list[AlertRaised]:
@@ -52,11 +46,11 @@ def alerts(kafka: Kafka) -> list[AlertRaised]:
 
 def test_a_desk_skips_forged_journal_records_and_keeps_them_as_dead_letters(kafka: Kafka) -> None:
     foreign = (*GARBAGE, encode(replace(full(BookPaused), book="", seq=0)))
-    forge(kafka, JOURNAL, test_desk.PARTITION, *foreign)
-    test_desk.publish(kafka, test_desk.HISTORY, 1)
-    forge(kafka, JOURNAL, test_desk.PARTITION, *foreign)
-    test_desk.process_all(kafka)
-    assert test_desk.outputs(kafka) == test_desk.by_topic(test_desk.expected())
+    forge(kafka, JOURNAL, PARTITION, *foreign)
+    publish(kafka, HISTORY, 1)
+    forge(kafka, JOURNAL, PARTITION, *foreign)
+    process_all(kafka)
+    assert outputs(kafka) == by_topic(expected())
     letters = [decode_own(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
     assert {letter.payload for letter in letters if isinstance(letter, RecordRefused)} >= set(foreign[1:5])
 
@@ -73,14 +67,14 @@ def test_the_executor_ignores_a_forged_order_and_halts_the_book(kafka: Kafka, hi
     for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS):
         forge(kafka, topic, partition, *GARBAGE)
     forge(kafka, ORDERS, partition, encode(forged))
-    test_executor.publish(kafka, history, Random(7))
-    with test_executor.running(PaperExecutor(kafka, partition, [history.book])) as ended:
-        found = test_executor.wait_for_fills(kafka, partition, len(history.answers) + 1)
+    publish_orders(kafka, history, Random(7))
+    with running(PaperExecutor(kafka, partition, [history.book])) as ended:
+        found = wait_for_fills(kafka, partition, len(history.answers) + 1)
     assert not ended
     (difference,) = (event for event in found if isinstance(event, DifferenceFound))
     assert decode(encode(difference)).book == history.book.name
     found.remove(difference)
-    assert test_executor.canonical(found) == test_executor.canonical(history.answers)
+    assert canonical(found) == canonical(history.answers)
 
 
 @pytest.fixture

@@ -9,8 +9,6 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.fuzz import Fuzzing, neighbor_of
-from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.placements import DifferenceFound
@@ -20,9 +18,11 @@ from quorum.streams.kafka.records import LOST_HEADERS, headers_in
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.paper.executor import PaperExecutor
-from tests.integration import test_executor
-from tests.schemas.samples import full
-from tests.streams.papers import replayed
+from tests.support.fuzz.wire import PACKINGS, Raw, RawProducer
+from tests.support.integration.executor import canonical, publish, running, wait_for_fills
+from tests.support.integration.fuzzing import Fuzzing, neighbor_of
+from tests.support.schemas.samples import full
+from tests.support.streams.papers import replayed
 
 
 @pytest.mark.nightly
@@ -53,10 +53,10 @@ def test_a_book_with_a_gap_in_its_journal_does_not_stop_the_fills_of_its_neighbo
             headers = [(name.encode(), value) for name, value in frame_headers(Position({broken: seq}), 1)]
             entry = encode(replace(full(ClockTicked), book=broken, seq=seq))
             assert producer.send(kafka.name(JOURNAL), partition, [Raw(entry, None, headers)])  # type: ignore[arg-type]
-    test_executor.publish(kafka, history, Random(7))
-    with test_executor.running(PaperExecutor(kafka, partition, [history.book])) as ended:
-        found = test_executor.wait_for_fills(kafka, partition, len(history.answers) + 1)
+    publish(kafka, history, Random(7))
+    with running(PaperExecutor(kafka, partition, [history.book])) as ended:
+        found = wait_for_fills(kafka, partition, len(history.answers) + 1)
     assert not ended
     answers = [each for each in found if each.book != broken]
-    assert test_executor.canonical(answers) == test_executor.canonical(history.answers)
+    assert canonical(answers) == canonical(history.answers)
     assert [type(each) for each in found if each.book == broken] == [DifferenceFound]

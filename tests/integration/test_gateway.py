@@ -8,15 +8,14 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import cast
 
 import msgspec
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Producer
 from msgspec.structs import replace
 
 from quorum.connectors.files.trust import trust
@@ -35,20 +34,19 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import places_of
-from quorum.streams.models.gateway import GROUP, Gateway
-from tests.agents.answers import as_logged
-from tests.agents.builders import BTC
-from tests.connectors.models.asking import question as model_question
-from tests.connectors.models.own import BUY, book_with
-from tests.documents.libraries import PLAYBOOK, reading_book, word_counts
-from tests.integration.feeding import published
-from tests.patience import PATIENCE_S, wait_for
-from tests.replay.test_gateway import book, request
-from tests.schemas.samples import full
+from quorum.streams.models.gateway import Gateway
+from tests.support.agents.answers import as_logged
+from tests.support.agents.builders import BTC
+from tests.support.connectors.models.asking import question as model_question
+from tests.support.connectors.models.own import BUY, book_with
+from tests.support.documents.libraries import PLAYBOOK, reading_book, word_counts
+from tests.support.integration.feeding import published
+from tests.support.integration.gateway import lag, running, verdicts, wait_for_verdicts
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.replay.gateway import book, request
+from tests.support.schemas.samples import full
 
 pytestmark = pytest.mark.topics_of("gateway")
 
@@ -109,55 +107,6 @@ def publish(kafka: Kafka, questions: Sequence[VerdictRequested], *, pause_s: flo
             producer.flush()
             time.sleep(pause_s)
     producer.flush()
-
-
-def verdicts(kafka: Kafka) -> list[VerdictGiven | VerdictFailed]:
-    return cast("list[VerdictGiven | VerdictFailed]", published(kafka, "verdicts"))
-
-
-def wait_for_verdicts(kafka: Kafka, questions: Sequence[VerdictRequested]) -> dict[str, VerdictGiven | VerdictFailed]:
-    """Wait until each request has a verdict; return the first verdict of each."""
-    found: dict[str, VerdictGiven | VerdictFailed] = {}
-
-    def is_all() -> bool:
-        for verdict in verdicts(kafka):
-            found.setdefault(verdict.request_id, verdict)
-        return found.keys() >= {question.id for question in questions}
-
-    wait_for(is_all)
-    return found
-
-
-def lag(kafka: Kafka) -> int:
-    """Return the number of records that the group has not committed."""
-    consumer = Consumer(kafka.consumer(GROUP))
-    places = [TopicPartition(kafka.name(REQUESTS), n) for n in range(PARTITIONS)]
-    committed = {place.partition: max(0, place.offset) for place in consumer.committed(places, PATIENCE_S)}
-    consumer.close()
-    return sum(end - committed[n] for (_, n), (_, end) in bounds_of(kafka, places_of([REQUESTS]), PATIENCE_S).items())
-
-
-@contextmanager
-def running(*gateways: Gateway) -> Iterator[None]:
-    stop = threading.Event()
-    failures: list[BaseException] = []
-
-    def run(gateway: Gateway) -> None:
-        try:
-            gateway.run(stop)
-        except Exception as error:  # noqa: BLE001 - asserted below
-            failures.append(error)
-
-    threads = [threading.Thread(target=run, args=(gateway,)) for gateway in gateways]
-    for thread in threads:
-        thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        for thread in threads:
-            thread.join()
-    assert not failures
 
 
 def with_voters(**voters: Voter) -> Callable[[Book], Mapping[str, Voter]]:

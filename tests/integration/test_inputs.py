@@ -14,8 +14,8 @@ from quorum.streams.journal import inputs
 from quorum.streams.journal.inputs import Inputs
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
-from tests.integration.test_forged import forge
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.integration.forging import forge
+from tests.support.patience import PATIENCE_S, wait_for
 
 
 def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(

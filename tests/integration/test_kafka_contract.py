@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 
 from quorum.streams.kafka.settings import Kafka
-from tests.contracts.kafka import CHECKS, Cluster
+from tests.support.contracts.kafka import CHECKS, Cluster
 
 pytestmark = pytest.mark.nightly
 

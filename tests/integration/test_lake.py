@@ -26,9 +26,9 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.lake.restore import record_of, restore
-from tests.connectors.lake.lakes import fill, frame, segments, tick
-from tests.integration.commits import wait_for_commits
-from tests.patience import PATIENCE_S
+from tests.support.connectors.lake.lakes import fill, frame, segments, tick
+from tests.support.integration.commits import wait_for_commits
+from tests.support.patience import PATIENCE_S
 
 SEGMENT = 25
 PLACES = [("ticks", 3), ("journal", 1), ("control", 0)]

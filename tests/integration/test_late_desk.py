@@ -16,7 +16,7 @@ from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.integration.session import Session, sample_events, write_live_book
+from tests.support.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly
 

@@ -20,9 +20,9 @@ from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.connectors.models.own import BUY
-from tests.integration.feeding import published
-from tests.integration.session import Session, sample_events, write_live_book, wrongly_answered
+from tests.support.connectors.models.own import BUY
+from tests.support.integration.feeding import published
+from tests.support.integration.session import Session, sample_events, write_live_book, wrongly_answered
 
 ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
 

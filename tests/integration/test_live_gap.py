@@ -22,11 +22,11 @@ from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.cli.commands import quorum
-from tests.integration.session import Session
-from tests.integration.venues import JOURNAL_TIME
-from tests.replay.archives import BTC, Row, archive, trade
-from tests.research.gap.planted import command
+from tests.support.cli.commands import quorum
+from tests.support.integration.session import Session
+from tests.support.integration.venues import JOURNAL_TIME
+from tests.support.replay.archives import BTC, Row, archive, trade
+from tests.support.research.gap.planted import command
 
 pytestmark = pytest.mark.nightly
 

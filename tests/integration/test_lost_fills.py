@@ -21,10 +21,9 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed
+from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
-from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
-from quorum.streams.alerts.events import kind_of
+from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.streams.executor.account_checks import reconciliation
 from quorum.streams.executor.signatures import Signer
 from quorum.streams.executor.topics import FencedLog, history
@@ -42,18 +41,19 @@ from quorum.streams.kafka.reading import (
 )
 from quorum.streams.kafka.records import is_already_journaled
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack, places_of
+from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.fills import Completed, complete_fills
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.connectors.venues.rig import PRICE, SPOT
-from tests.integration.lakes import archiving, in_lake
-from tests.integration.test_sequencer import entries, is_ticking, sequencing
-from tests.integration.test_venue import BOOK, PROMPT
-from tests.integration.venues import as_desk, trading
-from tests.patience import PATIENCE_S, wait_for
-from tests.schemas.samples import sparse
+from tests.support.connectors.venues.rig import PRICE, SPOT
+from tests.support.integration.alerts import alerts
+from tests.support.integration.lakes import archiving, in_lake
+from tests.support.integration.sequencer import entries, is_ticking, sequencing
+from tests.support.integration.venue_book import BOOK, PROMPT
+from tests.support.integration.venues import as_desk, trading
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.schemas.samples import sparse
 
 N = partition_of(BOOK.name)
 NEIGHBOR = replace(BOOK, name=next(name for name in map("b{}".format, count()) if partition_of(name) == N))
@@ -190,11 +190,6 @@ def dated(ids: str, ahead_s: int = 0) -> list[Event]:
 
 def journaled(kafka: Kafka) -> str:
     return "".join(each.id for each in entries(kafka, BOOK.name) if isinstance(each, OrderAccepted))
-
-
-def alerts(kafka: Kafka) -> list[tuple[str, str, str | None]]:
-    found = (x for place in places_of([TOPIC_OF[AlertRaised]]) for x in read_events(kafka, *place, AlertRaised))
-    return [(each.book, each.severity, kind_of(each)) for each in found]
 
 
 @pytest.mark.parametrize(("left", "missed"), LOSSES)

@@ -27,14 +27,14 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.ops.status import status_of
 from quorum.streams.paper.executor import PaperExecutor
-from tests.cli.commands import quorum
-from tests.integration.lakes import TextPublisher, archiving, in_lake
-from tests.integration.session import Session, settings_of, write_live_book
-from tests.integration.test_executor import running
-from tests.integration.test_status import decide, patiently, sequencing
-from tests.integration.test_venue import BOOK
-from tests.integration.venues import as_desk
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.cli.commands import quorum
+from tests.support.integration.executor import running
+from tests.support.integration.lakes import TextPublisher, archiving, in_lake
+from tests.support.integration.session import Session, settings_of, write_live_book
+from tests.support.integration.threads import decide, patiently, sequencing
+from tests.support.integration.venue_book import BOOK
+from tests.support.integration.venues import as_desk
+from tests.support.patience import PATIENCE_S, wait_for
 
 TIGHTER = "risk.order_pct=2"
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from deploy.kafka.broker import free_port, is_free, what_is_missing
-from tests.integration.session import ROOT
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.integration.session import ROOT
+from tests.support.patience import PATIENCE_S, wait_for
 
 pytestmark = pytest.mark.nightly
 

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
@@ -19,11 +18,12 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
-from tests.agents.builders import BTC, TRADING_RULES, at, bar
-from tests.agents.scene import all_of
-from tests.cli.commands import quorum
-from tests.integration.session import Session
-from tests.integration.venues import JOURNAL_TIME
+from tests.support.agents.builders import BTC, TRADING_RULES, at, bar
+from tests.support.agents.scene import all_of
+from tests.support.cli.commands import quorum
+from tests.support.integration.session import Session
+from tests.support.integration.venues import JOURNAL_TIME
+from tests.support.pinned import pinned
 
 pytestmark = pytest.mark.nightly
 

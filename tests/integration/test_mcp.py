@@ -23,11 +23,11 @@ from quorum.schemas.wire import key_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from tests.agents.builders import make_book
-from tests.api.assistant import connected, in_process
-from tests.api.serving import Server, serving
-from tests.integration.served import serving_live
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.agents.builders import make_book
+from tests.support.api.assistant import connected, in_process
+from tests.support.api.serving import Server, serving
+from tests.support.integration.served import serving_live
+from tests.support.patience import PATIENCE_S, wait_for
 
 DEAR, CHEAP = "BTC/USD@dear", "BTC/USD@cheap"
 UNTIMED = dict.fromkeys(("max_price_age_s", "confirm_within_s", "max_order_delay_s"), 3_600)

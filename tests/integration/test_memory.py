@@ -17,8 +17,8 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from tests.agents.memories import fill_memory
-from tests.integration.test_desk import HISTORY, PARTITION, process_all, publish
+from tests.support.agents.memories import fill_memory
+from tests.support.integration.desk import HISTORY, PARTITION, process_all, publish
 
 pytestmark = pytest.mark.nightly
 

@@ -12,7 +12,6 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from benchmarks.pinned import pinned
 from quorum.cli.venue.commands import commands
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import settings_of
@@ -29,8 +28,9 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.connectors.venues.rig import PRICE, SPOT
-from tests.streams.accounts import KEYS, REAL_BOOK
+from tests.support.connectors.venues.rig import PRICE, SPOT
+from tests.support.pinned import pinned
+from tests.support.streams.accounts import KEYS, REAL_BOOK
 
 SECRET = next(name for name in KEYS if name.endswith("_SECRET"))
 

@@ -18,8 +18,8 @@ from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.integration.session import Session
-from tests.strategies.models import BTC, write_model
+from tests.support.integration.session import Session
+from tests.support.strategies.models import BTC, write_model
 
 pytestmark = pytest.mark.nightly
 

@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from quorum.agents.common.snapshot import pack, unpack
-from quorum.agents.state.memory import Memory
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
-from tests.agents.builders import BTC
-from tests.agents.scenarios.test_lessons import LEARN, book_of, month, restored
-from tests.cli.commands import quorum
-from tests.integration.session import Session
-from tests.integration.test_status import patiently
+from tests.support.agents.builders import BTC
+from tests.support.agents.lessons import LEARN
+from tests.support.cli.commands import quorum
+from tests.support.integration.experience import experienced
+from tests.support.integration.session import Session
+from tests.support.integration.threads import patiently
 
 pytestmark = pytest.mark.nightly
 
@@ -26,12 +24,6 @@ from quorum.agents import desk
 from tests.integration.test_nightly import experienced
 desk.Memory = experienced()
 """
-
-
-def experienced() -> Callable[[], Memory]:
-    """Return a function that builds a memory with a month of trades, for which no test can wait."""
-    saved = pack(restored(book_of(), month()).desk.memory)
-    return lambda: unpack(saved, Memory)
 
 
 def statuses() -> list[str]:

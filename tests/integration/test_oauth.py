@@ -14,10 +14,10 @@ from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
-from tests.cli.commands import quorum
-from tests.integration.session import Session, settings_of, write_live_book
-from tests.patience import PATIENCE_S
-from tests.token_server import SECRET, token_server
+from tests.support.cli.commands import quorum
+from tests.support.integration.session import Session, settings_of, write_live_book
+from tests.support.patience import PATIENCE_S
+from tests.support.token_server import SECRET, token_server
 
 JAVA = "org.apache.kafka.common.security.oauthbearer"
 LIFE_S = 20

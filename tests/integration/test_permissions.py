@@ -56,13 +56,13 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.book_view import BookView
 from quorum.testkit.venue.server import serve
-from tests.cli.commands import CommandResult, quorum
-from tests.connectors.receivers import HttpReceiver, running
-from tests.connectors.venues.rig import SPOT
-from tests.integration.session import Session, sample_events, settings_of, write_live_book
-from tests.integration.venues import VenueSession
-from tests.patience import PATIENCE_S
-from tests.schemas.samples import sparse
+from tests.support.cli.commands import CommandResult, quorum
+from tests.support.connectors.receivers import HttpReceiver, running
+from tests.support.connectors.venues.rig import SPOT
+from tests.support.integration.session import Session, sample_events, settings_of, write_live_book
+from tests.support.integration.venues import VenueSession
+from tests.support.patience import PATIENCE_S
+from tests.support.schemas.samples import sparse
 
 PASSWORD = "hunter2-Zq9"
 ALL, READ, WRITE = AclOperation.ALL, AclOperation.READ, AclOperation.WRITE

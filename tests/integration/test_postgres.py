@@ -34,9 +34,9 @@ from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.postgres.database import connect
 from quorum.streams.postgres.projector import Projector
 from quorum.streams.postgres.tables import Tables
-from tests.architecture.tree import ROOT
-from tests.integration.postgres import Postgres, running_postgres
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.architecture.tree import ROOT
+from tests.support.integration.postgres import Postgres, running_postgres
+from tests.support.patience import PATIENCE_S, wait_for
 
 RUN = ROOT / "tests" / "golden" / "session"
 LOG = {path.stem: path.read_bytes().splitlines() for path in sorted((RUN / "log").glob("*.jsonl"))}

@@ -26,10 +26,10 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.processing.comprehend import KafkaSpending, comprehend_windows
 from quorum.streams.processing.windows import Windows
 from quorum.streams.processing.workers import ProcessedRole, ProcessingPart
-from tests.connectors.processed.trades import AT, Trade, table, trade
-from tests.integration.feeding import published
-from tests.integration.session import Session
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.connectors.processed.trades import AT, Trade, table, trade
+from tests.support.integration.feeding import published
+from tests.support.integration.session import Session
+from tests.support.patience import PATIENCE_S, wait_for
 
 pytestmark = pytest.mark.topics_of("bars", "sentiment")
 

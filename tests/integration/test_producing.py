@@ -20,9 +20,9 @@ from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.kafka_log import KafkaLog
-from tests.integration.commits import wait_for_commits
-from tests.integration.session import ROOT, write_live_book
-from tests.patience import is_reached
+from tests.support.integration.commits import wait_for_commits
+from tests.support.integration.session import ROOT, write_live_book
+from tests.support.patience import is_reached
 
 pytestmark = pytest.mark.nightly
 

@@ -22,8 +22,6 @@ import pytest
 import yaml
 from confluent_kafka import Consumer, TopicPartition
 
-from benchmarks.faults import Tail
-from benchmarks.pinned import pinned
 from deploy.kafka.broker import Broker
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
@@ -53,9 +51,11 @@ from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.integration.session import Session, archived_events
-from tests.patience import PATIENCE_S
-from tests.replay.memorylog import MemoryLog
+from tests.support.integration.faults import Tail
+from tests.support.integration.session import Session, archived_events
+from tests.support.patience import PATIENCE_S
+from tests.support.pinned import pinned
+from tests.support.replay.memorylog import MemoryLog
 
 pytestmark = pytest.mark.nightly
 

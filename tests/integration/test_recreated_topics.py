@@ -25,10 +25,10 @@ from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog, KafkaTail
-from tests.integration.test_executor import recreate_topic
-from tests.integration.test_lost_fills import alerts
-from tests.integration.test_sequencer import ALPHA, entries, is_ticking, send, sequencing
-from tests.patience import wait_for
+from tests.support.integration.alerts import alerts
+from tests.support.integration.executor import recreate_topic
+from tests.support.integration.sequencer import ALPHA, entries, is_ticking, send, sequencing
+from tests.support.patience import wait_for
 
 
 def command(id: str, kind: type[Command] = KillSwitchPulled, age_s: int = 0, book: str = ALPHA.name) -> Command:

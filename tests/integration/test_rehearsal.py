@@ -15,7 +15,7 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.rehearsal.run import rehearse
-from tests.replay.test_costs import at_five
+from tests.support.replay.costs import at_five
 
 pytestmark = pytest.mark.nightly
 

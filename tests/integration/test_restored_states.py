@@ -43,10 +43,10 @@ from quorum.streams.lake.restore import restore
 from quorum.streams.lake.segments import check_history
 from quorum.streams.ops.changes import change_request
 from quorum.streams.paper.account import Offsets, PaperBook
-from tests.connectors.lake.lakes import START_NS, fill, kafka_record, pause, segments
-from tests.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
-from tests.integration.session import write_live_book
-from tests.patience import wait_for
+from tests.support.connectors.lake.lakes import START_NS, fill, kafka_record, pause, segments
+from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
+from tests.support.integration.session import write_live_book
+from tests.support.patience import wait_for
 
 BOOK, INSTRUMENT, PORTFOLIO, MINUTES = "alpha", "BTC/USD@synthetic", "portfolio", 120
 N = partition_of(BOOK)

@@ -16,7 +16,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled, TradeRequested
@@ -39,9 +38,10 @@ from quorum.streams.kafka.wire import PARTITIONS_OF, unpack
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.paper.executor import PaperExecutor
-from tests.agents.builders import BTC, TRADING_RULES
-from tests.embedded.rig import Rig
-from tests.patience import PATIENCE_S
+from tests.support.agents.builders import BTC, TRADING_RULES
+from tests.support.embedded.rig import Rig
+from tests.support.patience import PATIENCE_S
+from tests.support.pinned import pinned
 
 VOTERS = ["vader", "finance", "trend"]
 BOOK = parse_book(

@@ -26,9 +26,9 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from tests.integration.commits import wait_for_commits
-from tests.integration.session import ROOT
-from tests.patience import PATIENCE_S
+from tests.support.integration.commits import wait_for_commits
+from tests.support.integration.session import ROOT
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
 

@@ -4,39 +4,31 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable
 from itertools import pairwise
 
 import msgspec
 import pytest
-from confluent_kafka import Producer
 
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
+from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book, settings_of
-from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.codec import decode
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested, BookPaused, ClockTicked
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, TOPIC_OF
-from quorum.schemas.wire import key_of
+from quorum.schemas.topics import DEAD_LETTERS
 from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import unpack
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
-from tests.agents.builders import make_book
-from tests.integration.commits import wait_for_commits
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.agents.builders import make_book
+from tests.support.integration.sequencer import ALPHA, KEYS, entries, is_ticking, send, sequencing
+from tests.support.patience import PATIENCE_S, wait_for
 
 pytestmark = pytest.mark.topics_of("sequencer")
-
-KEYS = tuple(f"{base}/USD@x" for base in ("BTC", "ETH", "SOL", "XRP"))
-ALPHA = make_book(KEYS, name="alpha")
 
 
 def neighbour(of: Book, n: int = 0) -> str:
@@ -49,20 +41,6 @@ def trade(key: str, number: int, at: int) -> TradeTicked:
     return TradeTicked(id=market_id(key, "t", number), key=key, occurred_at=at, observed_at=at, price=9.0, size=1.0)
 
 
-def send(kafka: Kafka, events: Sequence[Event]) -> None:
-    """Publish events with record timestamps equal to their observation times."""
-    producer = Producer(kafka.producer() | {"linger.ms": 5})
-    for event in events:
-        topic, written_ms = kafka.name(TOPIC_OF[type(event)]), event.observed_at // NS_PER_MS
-        producer.produce(topic, key=key_of(event), value=encode(event), timestamp=written_ms)
-    assert not producer.flush(PATIENCE_S)
-
-
-def entries(kafka: Kafka, book: str) -> list[Event]:
-    frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, partition_of(book), 0))
-    return [entry for frame in frames for line in unpack(frame) if (entry := decode_own(line)).book == book]
-
-
 def letters(kafka: Kafka) -> list[RecordRefused]:
     found = [decode(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
     return [letter for letter in found if isinstance(letter, RecordRefused)]
@@ -72,35 +50,10 @@ def reasons(kafka: Kafka) -> list[str]:
     return [letter.reason for letter in letters(kafka)]
 
 
-@contextmanager
-def sequencing(kafka: Kafka, registry: Registry, *books: str, **options: object) -> Iterator[None]:
-    """Run the sequencers of these books' partitions."""
-    stopping = threading.Event()
-    parts = [Sequencer(kafka, n, registry, **options) for n in {partition_of(book) for book in books}]  # type: ignore[arg-type]
-    threads = [threading.Thread(target=part.run, args=(stopping,)) for part in parts]
-    for thread in threads:
-        thread.start()
-    try:
-        yield
-    finally:
-        stopping.set()
-        for thread in threads:
-            thread.join(PATIENCE_S)
-            assert not thread.is_alive()
-    wait_for_commits(kafka, JOURNAL, DEAD_LETTERS)
-
-
 def without_moment_ends(journal: list[Event]) -> list[Event]:
     """Leave out the clock ticks that do not move the time."""
     later = [b for a, b in pairwise(journal) if type(b) is not ClockTicked or b.observed_at > a.observed_at]
     return journal[:1] + later
-
-
-def is_ticking(kafka: Kafka, book: str, after: int) -> Callable[[], bool]:
-    def is_there() -> bool:
-        return any(type(entry) is ClockTicked and entry.observed_at >= after for entry in entries(kafka, book))
-
-    return is_there
 
 
 def uneven(start: int, end: int) -> list[Event]:

@@ -25,11 +25,11 @@ from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.kafka_log import KafkaLog
-from tests.cli.commands import quorum
-from tests.conftest import on_servers
-from tests.integration.lakes import archiving, behind
-from tests.integration.session import Session, sample_events, write_live_book
-from tests.integration.venues import NO_BACKLOG
+from tests.support.cli.commands import quorum
+from tests.support.integration.lakes import archiving, behind
+from tests.support.integration.session import Session, sample_events, write_live_book
+from tests.support.integration.venues import NO_BACKLOG
+from tests.support.s3 import on_servers
 
 BARS = 400
 TOO_EARLY = 2, 3

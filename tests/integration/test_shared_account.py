@@ -22,10 +22,10 @@ from quorum.streams.executor.topics import history
 from quorum.streams.executor.worker import Halts
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
-from tests.connectors.venues.rig import SPOT
-from tests.integration.venues import trading
-from tests.patience import PATIENCE_S
-from tests.streams.accounts import REAL_BOOK
+from tests.support.connectors.venues.rig import SPOT
+from tests.support.integration.venues import trading
+from tests.support.patience import PATIENCE_S
+from tests.support.streams.accounts import REAL_BOOK
 
 BTC, SOL = SPOT.instrument, "SOL/USDT@test"
 WAIT = "--wait", str(PATIENCE_S)

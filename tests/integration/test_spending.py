@@ -40,15 +40,15 @@ from quorum.streams.models.call_logs import CallLog
 from quorum.streams.models.gateway import GROUP, Gateway
 from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW
 from quorum.streams.monitoring.health import Health
-from tests.agents.answers import as_logged
-from tests.connectors.models.asking import PRICES
-from tests.connectors.models.servers import VOTE, ChatWire, serving
-from tests.integration.commits import wait_for_commits
-from tests.integration.feeding import published
-from tests.integration.model_clients import BUY, COST, WORST, Call, fake_paid_clients, paid_book
-from tests.integration.test_gateway import lag, running, verdicts, wait_for_verdicts
-from tests.patience import PATIENCE_S, wait_for
-from tests.replay.test_gateway import request
+from tests.support.agents.answers import as_logged
+from tests.support.connectors.models.asking import PRICES
+from tests.support.connectors.models.servers import VOTE, ChatWire, serving
+from tests.support.integration.commits import wait_for_commits
+from tests.support.integration.feeding import published
+from tests.support.integration.gateway import lag, running, verdicts, wait_for_verdicts
+from tests.support.integration.model_clients import BUY, COST, WORST, Call, fake_paid_clients, paid_book
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.replay.gateway import request
 
 pytestmark = pytest.mark.topics_of("gateway")
 
@@ -57,9 +57,9 @@ CHILD = """
 import json, sys, threading
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.kafka.settings import Kafka
-from tests.connectors.models.asking import PRICES
-from tests.connectors.models.servers import VOTE, ChatWire, serving
-from tests.integration.model_clients import fake_paid_clients, paid_book
+from tests.support.connectors.models.asking import PRICES
+from tests.support.connectors.models.servers import VOTE, ChatWire, serving
+from tests.support.integration.model_clients import fake_paid_clients, paid_book
 
 arguments = json.loads(sys.argv[1])
 

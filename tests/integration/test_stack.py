@@ -23,12 +23,12 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import PAPER_FILLS
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
-from tests.cli.commands import EXAMPLES, quorum
-from tests.compose import resolved_services
-from tests.conftest import on_servers
-from tests.connectors.models.servers import VOTE, ChatWire, MessagesWire, made, serving
-from tests.integration.session import ROOT, Session
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.compose import resolved_services
+from tests.support.connectors.models.servers import VOTE, ChatWire, MessagesWire, made, serving
+from tests.support.integration.session import ROOT, Session
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.s3 import on_servers
 
 SERIES = (
     'quorum_desk_events_total{book="live",type="PositionChanged"}',  # the GitHub workflow waits for this one

@@ -34,11 +34,11 @@ from quorum.streams.lake.segments import check_history
 from quorum.streams.lake.writer import Writer
 from quorum.streams.ops.changes import Start, change_request
 from quorum.streams.ops.command_signing import public_key, signed
-from tests.cli.commands import quorum, refusal
-from tests.integration.commits import wait_for_commits
-from tests.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
-from tests.integration.session import settings_of, write_live_book
-from tests.patience import wait_for
+from tests.support.cli.commands import quorum, refusal
+from tests.support.integration.commits import wait_for_commits
+from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
+from tests.support.integration.session import settings_of, write_live_book
+from tests.support.patience import wait_for
 
 N = partition_of("alpha")
 

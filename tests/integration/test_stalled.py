@@ -10,7 +10,7 @@ from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.integration.session import Session, sample_events, write_live_book
+from tests.support.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly
 

@@ -26,8 +26,8 @@ from quorum.streams.ops.changes import present_state
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.ops.export import export
 from quorum.streams.rehearsal.run import rehearse
-from tests.cli.commands import quorum
-from tests.integration.session import ARCHIVE, Session, sample_events, settings_of
+from tests.support.cli.commands import quorum
+from tests.support.integration.session import ARCHIVE, Session, sample_events, settings_of
 
 pytestmark = pytest.mark.nightly
 

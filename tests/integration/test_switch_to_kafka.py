@@ -13,9 +13,9 @@ from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
-from tests.cli.commands import EXAMPLES, quorum
-from tests.integration.session import Session
-from tests.patience import PATIENCE_S
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.integration.session import Session
+from tests.support.patience import PATIENCE_S
 
 FILE = str(EXAMPLES / "live.yaml")
 

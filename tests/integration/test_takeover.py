@@ -18,8 +18,8 @@ from quorum.runtime.crashes import CRASHED
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from tests.integration.session import Session, sample_events, write_live_book, wrongly_answered
-from tests.patience import PATIENCE_S
+from tests.support.integration.session import Session, sample_events, write_live_book, wrongly_answered
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
 

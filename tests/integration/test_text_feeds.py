@@ -10,8 +10,8 @@ from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.processing.feed_host import newest_events
-from tests.connectors.feeds.text_sources import TOKENS, XSource
-from tests.integration.feeding import fed, published, wait_for_published
+from tests.support.connectors.feeds.text_sources import TOKENS, XSource
+from tests.support.integration.feeding import fed, published, wait_for_published
 
 pytestmark = pytest.mark.nightly
 

@@ -31,12 +31,12 @@ from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
-from tests.cli.commands import quorum
-from tests.connectors.receivers import HttpReceiver, running
-from tests.integration.commits import wait_for_commits
-from tests.integration.session import Session, settings_of, write_live_book
-from tests.patience import PATIENCE_S, wait_for
-from tests.schemas.samples import sparse
+from tests.support.cli.commands import quorum
+from tests.support.connectors.receivers import HttpReceiver, running
+from tests.support.integration.commits import wait_for_commits
+from tests.support.integration.session import Session, settings_of, write_live_book
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.schemas.samples import sparse
 
 WEEK = "604800000"
 

@@ -33,11 +33,11 @@ from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.ops.status import BookStatus, status_of
-from tests.connectors.receivers import HttpReceiver, running
-from tests.integration.feeding import published
-from tests.integration.session import Session
-from tests.integration.venues import JOURNAL_TIME
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.connectors.receivers import HttpReceiver, running
+from tests.support.integration.feeding import published
+from tests.support.integration.session import Session
+from tests.support.integration.venues import JOURNAL_TIME
+from tests.support.patience import PATIENCE_S, wait_for
 
 KEY = "S/USD@x"
 BOOK = {

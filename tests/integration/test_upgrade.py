@@ -12,9 +12,9 @@ from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed, StateSaved
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.restore import restore
-from tests.integration.test_changes import other_release
-from tests.upgrades.recordings import RECORDED, Recording
-from tests.upgrades.scenario import take_over, upgrade
+from tests.support.integration.releases import other_release
+from tests.support.upgrades.recordings import RECORDED, Recording
+from tests.support.upgrades.scenario import take_over, upgrade
 
 pytestmark = pytest.mark.nightly
 

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from deploy.kafka.broker import Broker
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, ReplacedError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected, OrderRequested
@@ -40,19 +39,17 @@ from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.connectors.venues.rig import PRICE, SPOT
-from tests.executor.invariants import check_placements
-from tests.integration.venues import as_desk, trading
-from tests.patience import PATIENCE_S, wait_for
-from tests.schemas.samples import sparse
-from tests.streams.accounts import KEYS, REAL_BOOK, with_account
-from tests.tiers import sampled
+from tests.support.connectors.venues.rig import PRICE, SPOT
+from tests.support.executor.invariants import check_placements
+from tests.support.integration.venue_book import BOOK, PROMPT
+from tests.support.integration.venues import as_desk, trading
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.schemas.samples import sparse
+from tests.support.streams.accounts import KEYS, with_account
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("venue")
 
-BOOK = parse_book(REAL_BOOK)
-PROMPT = "from quorum.connectors.venues import ccxt_binance as binance; binance.IN_FLIGHT_S = 2\n"
-"""The test venue matches an order at once or never, so a successor need not wait as long as for Binance."""
 BEFORE_REQUEST = """
 def place(self, placements, send=binance.BinanceVenue.place):
     if placements[0].order_type != "stop":

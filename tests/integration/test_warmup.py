@@ -13,9 +13,9 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.topics import PROGRESS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from tests.cli.commands import quorum
-from tests.integration.session import Session, write_live_book
-from tests.replay.archives import DAY, bar, table
+from tests.support.cli.commands import quorum
+from tests.support.integration.session import Session, write_live_book
+from tests.support.replay.archives import DAY, bar, table
 
 pytestmark = pytest.mark.nightly
 

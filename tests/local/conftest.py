@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.local_servers import write_model
 from quorum.schemas.errors import ArchiveError
+from tests.support.local.servers import write_model
 
 
 @pytest.fixture(scope="session")

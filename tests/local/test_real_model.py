@@ -17,8 +17,8 @@ from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, Verdi
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import EXAMPLES, quorum
-from tests.connectors.models.own import voter_of
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.connectors.models.own import voter_of
 
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.local_servers import SERVERS, ask, serving
-from tests.local.programs import require
+from tests.support.local.programs import require
+from tests.support.local.servers import SERVERS, ask, serving
 
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
 

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.local_servers import serving
 from quorum.connectors.models.prompts import render
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum
-from tests.cli.tickers import NEW, sources
-from tests.connectors.sources.services import Article
-from tests.local.programs import require
+from tests.support.cli.commands import quorum
+from tests.support.cli.tickers import NEW, sources
+from tests.support.connectors.sources.services import Article
+from tests.support.local.programs import require
+from tests.support.local.servers import serving
 
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
 

@@ -14,15 +14,15 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.months import trade
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum
-from tests.months.books import CASH
-from tests.months.bugs import BUGS
-from tests.months.markets import IS_REAL
-from tests.months.run import DAYS
+from tests.support.cli.commands import quorum
+from tests.support.months.books import CASH
+from tests.support.months.bugs import BUGS
+from tests.support.months.markets import IS_REAL
+from tests.support.months.run import DAYS
+from tests.support.months.trading import trade
 
 pytestmark = pytest.mark.slow
 WEEK = 7

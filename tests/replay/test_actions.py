@@ -23,26 +23,12 @@ from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.storage.time_span import parse_time
 from quorum.storage.warm_up_bars import histories
-from tests.agents.scene import Scene
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.agents.scene import Scene
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.replay.actions import DAYS, OTHER, STOCK, actions, bars, import_lean, positions
 
-STOCK, OTHER = "ACME/USD@us", "ELSE/USD@us"
-DAYS = dates("2024-04-01", 120, weekdays=True)
 NERVOUS = {"max_drawdown_pct": 1, "max_daily_loss_pct": 1, "flash_move_pct": 1, "max_rolling_loss_pct": 1}
-
-
-def bars(folder: Path, prices: Sequence[float], name: str = STOCK, **more: Sequence[float]) -> str:
-    """Import bars of one price each, with further columns. A price of 0 leaves the day out."""
-    rows = zip(DAYS, prices, prices, prices, prices, [1e9] * len(prices), *more.values(), strict=False)
-    head = ("Date,Open,High,Low,Close,Volume", *(each.replace("_", " ") for each in more))
-    return import_text(folder, name, "\n".join(",".join(map(str, row)) for row in (head, *rows) if 0 not in row[1:2]))
-
-
-def actions(folder: Path, *rows: tuple[int, str], file: str = "actions.csv") -> None:
-    (folder / file).write_text("date,symbol,action,value\n" + "".join(f"{DAYS[day]},{row}\n" for day, row in rows))
-    result = quorum("import", folder / file, "--instrument", "{symbol}/USD@us", "--into", folder / "archive")
-    assert result.code == 0, result
 
 
 def replayed(folder: Path, wants: str = "LONG", names: Sequence[str] = (STOCK,), **changes: Any) -> dict[str, Any]:
@@ -53,10 +39,6 @@ def replayed(folder: Path, wants: str = "LONG", names: Sequence[str] = (STOCK,),
 def returns(summary: dict[str, Any]) -> tuple[float, ...]:
     """Return the book's total return and that of buy and hold, in percent."""
     return tuple(round(summary[name]["total_return_pct"], 2) for name in ("metrics", "buy_and_hold"))
-
-
-def positions(folder: Path) -> list[float]:
-    return [float(each.quantity) for each in RunDir(folder / "run").events("portfolio", PositionChanged)]
 
 
 def trades(folder: Path) -> list[dict[str, str]]:
@@ -370,12 +352,6 @@ def test_trades_are_listed_and_valued_by_time_when_sessions_overlap(tmp_path: Pa
     instruments = [{"id": STOCK}, {"id": OTHER, "calendar": "XNYS"}]
     replayed(tmp_path, instruments=instruments, risk={"order_pct": 20})
     assert [(each["instrument"], each["equity"]) for each in trades(tmp_path)] == [(STOCK, "100000"), (OTHER, "100000")]
-
-
-def import_lean(folder: Path, lean: Path, *tickers: str) -> None:
-    parts = ("daily", "factor_files", "map_files")
-    files = [path for part in parts for ticker in tickers for path in (lean / part).glob(f"{ticker.lower()}.*")]
-    assert quorum("import", *files, "--instrument", "{symbol}/USD@us", "--into", folder / "archive").code == 0
 
 
 @pytest.mark.slow

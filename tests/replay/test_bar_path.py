@@ -17,11 +17,11 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled
-from tests.simulation.checker import violations
-from tests.simulation.harness import Observer, merged
-from tests.simulation.hostile import START, Row, frame_of
-from tests.simulation.outside import RandomModels
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import Observer, merged
+from tests.support.simulation.hostile import START, Row, frame_of
+from tests.support.simulation.outside import RandomModels
+from tests.support.strategies.rules import rule_book, rule_file
 
 CASH = 100_000
 FLAT = "100 100 100 100"

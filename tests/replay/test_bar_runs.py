@@ -14,9 +14,9 @@ from quorum.agents.series.dates import BarMaker, intraday_bars
 from quorum.agents.step import see
 from quorum.connectors.files.calendars import stored
 from quorum.schemas.book.hours import TradingHours
-from tests.replay.market import IDS, Market, engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.replay.market import IDS, Market, engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.rules import rule_book, rule_file
 
 ON_CROSS = "side = LONG if fast > slow else SHORT\nreturn last if side == last else {}"
 CASES: dict[str, tuple[str, dict[str, Any]]] = {

@@ -33,8 +33,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
 from quorum.storage.cassette import CassetteWriter, read_cassette
-from tests.connectors.models.asking import question
-from tests.connectors.models.servers import VOTE, ChatWire, MessagesWire
+from tests.support.connectors.models.asking import question
+from tests.support.connectors.models.servers import VOTE, ChatWire, MessagesWire
 
 pytestmark = pytest.mark.slow
 MODELS = {"openai": "gpt-5-mini", "anthropic": "claude-haiku-4-5"}

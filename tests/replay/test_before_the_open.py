@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from benchmarks import questions
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Frame
 from quorum.agents.consensus.schedule import next_question
@@ -25,8 +23,9 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.parts import FigurePart
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart, VerdictRequested
-from tests.agents.builders import at, bar, clock, news
-from tests.agents.scene import Scene, all_of, only
+from tests.support.agents.builders import at, bar, clock, news
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.simulation.harness import Observer
 
 ACME, SONY, COIN = "ACME@us", "SONY@jp", "COIN@x"
 HOURS: dict[str, dict[str, Any]] = {
@@ -85,10 +84,11 @@ class Reader:
 
 
 def replayed(book: Book, *inputs: Event) -> list[Event]:
-    log, frame = questions.Events(), Frame.of_events(bars_of(book), tuple(each.id for each in book.instruments))
+    log = Observer(0)
+    frame = Frame.of_events(bars_of(book), tuple(each.id for each in book.instruments))
     gateway = ReplayGateway(book, RecordedVerdicts(), {"one": PerInstrument(Reader())})
     Backtest(book, Data([frame], inputs), gateway, sink=log).complete()
-    return log
+    return log.events
 
 
 def headline(time: str, title: str = "Roadrunner lifts its forecast") -> Event:
@@ -192,11 +192,3 @@ def test_the_mask_hides_them_and_keeps_ages() -> None:
     text = shown(mask=True)
     assert not [x for x in ("Roadrunner", "SONY", "2024-", "2050-", "Thursday", "York", "revenue") if x in text]
     assert '2 h old\n> "ASSET lifts its forecast"' in text
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(not questions.DATA.exists(), reason="needs real data")
-def test_on_stockbench_no_text_is_lost_or_late(tmp_path: Path) -> None:
-    counts = questions.counted(questions.replayed(tmp_path)[0])
-    assert (counts["questions"], counts["texts known"]) == (83 * 20, 3_637)
-    assert counts["unaccounted for"] == counts["a day late"] == counts["quoted early, or again"] == 0

@@ -32,10 +32,10 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, StoreError
-from tests.connectors.lake.lakes import small_lake
-from tests.faultproxy import Fault, FaultProxy
-from tests.patience import wait_for
-from tests.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table
+from tests.support.connectors.lake.lakes import small_lake
+from tests.support.faultproxy import Fault, FaultProxy
+from tests.support.patience import wait_for
+from tests.support.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table
 
 pytestmark = [pytest.mark.slow, pytest.mark.unaudited]  # an audit would add to the requests that they count
 

@@ -20,10 +20,10 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
-from tests.agents.scene import Scene
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates, import_text, summary_of, write_book
-from tests.replay import venue
+from tests.support.agents.scene import Scene
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import dates, import_text, summary_of, write_book
+from tests.support.replay import venue
 
 E = TypeVar("E", bound=Event)
 STOCK, OTHER = "ACME/USD@x", "ELSE/USD@x"

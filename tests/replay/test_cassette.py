@@ -8,7 +8,7 @@ import pytest
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed
-from tests.replay.test_gateway import T0, request, verdict
+from tests.support.replay.gateway import T0, request, verdict
 
 
 def failure(reason: FailReason, **changes: object) -> VerdictFailed:

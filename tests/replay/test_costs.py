@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from csv import DictReader
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -12,21 +11,15 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
-from tests.replay import test_actions
-from tests.replay.derivatives.test_chains import RULE
-from tests.replay.test_currencies import SONY, YEN, in_yen, logged
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_text, summary_of, write_book
+from tests.support.replay.actions import bars as import_closes
+from tests.support.replay.chains import RULE
+from tests.support.replay.costs import DAYS, STOCK, at_five
+from tests.support.replay.currencies import SONY, YEN, in_yen, logged
 
-STOCK = {"id": "S/USD@us", "lot_size": 1, "calendar": ""}
 CONTRACT = STOCK | {"kind": "perpetual"}
-DAYS = dates("2024-01-01", 11)
 ROUND_TRIP = "LONG if bar.time < 1704300000 else FLAT"
-
-
-def at_five(folder: Path, wants: str, instrument: object = STOCK, days: list[str] = DAYS, **changes: Any) -> Any:
-    import_bars(folder, "S/USD@us", days, [5] * len(days))
-    return summary_of(write_book(folder, [], wants, instruments=[instrument], **changes))
 
 
 @pytest.mark.parametrize(
@@ -161,8 +154,8 @@ def test_each_currency_has_its_own_interest(tmp_path: Path) -> None:
 
 
 def test_a_foreign_short_pays_its_dividend_in_yen_and_the_same_fee_after_a_split(tmp_path: Path) -> None:
-    test_actions.bars(tmp_path, [100] * 5, "USD/JPY@fx")
-    test_actions.bars(
+    import_closes(tmp_path, [100] * 5, "USD/JPY@fx")
+    import_closes(
         tmp_path,
         [1000, 1000, 500, 500, 450],
         "SONY@x",

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import csv
-import zipfile
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import date, timedelta
 from pathlib import Path
 from typing import Any
@@ -20,23 +19,9 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderFilled, forced_by
-from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
-
-DAYS = dates("2024-01-01", 20)
-YEN = {"id": "USD/JPY@fx", "traded": False, "calendar": ""}
-SONY = {"id": "SONY@x", "currency": "JPY", "lot_size": 1, "calendar": ""}
-
-
-def logged(folder: Path, topic: str, kind: Any) -> list[Any]:
-    return list(RunDir(folder / "run").events(topic, kind))
-
-
-def in_yen(folder: Path, rates: Sequence[float], prices: Sequence[float], wants: str = "LONG", **changes: Any) -> Path:
-    import_bars(folder, "USD/JPY@fx", DAYS, rates)
-    import_bars(folder, "SONY@x", DAYS, prices)
-    return write_book(folder, [], wants, **({"instruments": [YEN, SONY]} | changes))
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import import_bars, summary_of, write_book
+from tests.support.replay.currencies import DAYS, SONY, YEN, import_lean, in_yen, logged
 
 
 @pytest.mark.parametrize(
@@ -105,16 +90,6 @@ def test_a_running_book_keeps_its_rates_and_a_real_account_has_one_currency() ->
 def test_a_pair_is_known_by_its_usual_names() -> None:
     names = "USD/JPY USDJPY USD_JPY USD.JPY USDJPY.m usdjpy JPY=X USDJPY=X C:USDJPY USDT/JPY".split()
     assert {pair_of(f"{name}@x") for name in names} == {("USD", "JPY")}
-
-
-def import_lean(folder: Path, path: Path, name: str, first: str, end: str, scale: float = 1) -> dict[str, list[float]]:
-    """Import a span of one of Lean's daily files, and return its bars by date."""
-    with zipfile.ZipFile(path) as packed:
-        rows = [x for x in csv.reader(packed.read(packed.namelist()[0]).decode().splitlines()) if first < x[0] < end]
-    bars = {f"{at[:4]}-{at[4:6]}-{at[6:8]}": [float(x) * scale for x in prices[:4]] for at, *prices in rows}
-    lines = "".join(f"{day},{','.join(map(str, prices))},1e9\n" for day, prices in bars.items())
-    import_text(folder, name, f"date,open,high,low,close,volume\n{lines}")
-    return bars
 
 
 def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:

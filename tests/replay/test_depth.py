@@ -20,14 +20,14 @@ from quorum.schemas.checks import check
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked, depth_of
-from tests.api.assistant import connected, in_process
-from tests.api.serving import serving
-from tests.cli.commands import quorum
-from tests.cli.markets import summary_of, write_book
-from tests.replay.memorylog import MemoryLog
-from tests.replay.venue import COIN, Row, book_of, drive, frame_of, order, quote
-from tests.schemas.samples import sparse
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.api.assistant import connected, in_process
+from tests.support.api.serving import serving
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import summary_of, write_book
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.replay.venue import COIN, Row, book_of, drive, frame_of, order, quote
+from tests.support.schemas.samples import sparse
+from tests.support.strategies.rules import rule_book, rule_file
 
 
 def depth(at_s: float, bids: str = "99:1 98:2 97:3", asks: str = "100:1 101:2 102:3") -> Row:
@@ -46,7 +46,9 @@ def test_depth_changes_no_fill() -> None:
     flat = [row._replace(depth=()) for row in deep]
     events = drive(SimulatedExchange(book_of()), [frame_of(deep)], commands, spans=True)
     assert events == drive(SimulatedExchange(book_of()), [frame_of(flat)], commands, spans=True)
-    assert [(x.quantity, x.price) for x in events if isinstance(x, OrderFilled) and x.order == "a"] == [(3, 101)]
+    assert [f"{x.quantity} at {x.price:.0f}" for x in events if isinstance(x, OrderFilled) and x.order == "a"] == [
+        "3 at 101"
+    ]
 
 
 @pytest.mark.parametrize("number", [0.0, -1.0, 8.0, 10.0, 11.0, 13.0, 1e13, 1e19, float("nan")])

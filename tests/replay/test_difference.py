@@ -25,8 +25,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import load_book, read_settings
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import EXAMPLES, quorum
-from tests.tiers import sampled
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 

@@ -28,8 +28,8 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
 )
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from tests.replay.market import Market, book_of, engine_of, replayed
-from tests.replay.memorylog import MemoryLog
+from tests.support.replay.market import Market, book_of, engine_of, replayed
+from tests.support.replay.memorylog import MemoryLog
 
 ROOT = Path(__file__).parents[2]
 MODES = ("consensus", "override", "advisory")
@@ -128,7 +128,7 @@ def _before(log: MemoryLog, moment: int) -> dict[str, list[bytes]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", ["0", "4711"])
 def test_the_hash_seed_does_not_change_the_log(seed: str) -> None:
-    program = "from tests.replay.market import *\nprint(replayed(book_of(), Market(5, minutes=400)).sha256())"
+    program = "from tests.support.replay.market import *\nprint(replayed(book_of(), Market(5, minutes=400)).sha256())"
     env = {**os.environ, "PYTHONHASHSEED": seed}
     result = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env=env, capture_output=True, check=True, text=True

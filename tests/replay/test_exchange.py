@@ -9,7 +9,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
-from tests.replay.venue import (
+from tests.support.replay.venue import (
     COIN,
     FLAT,
     bar,

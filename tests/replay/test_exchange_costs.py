@@ -9,7 +9,7 @@ import pytest
 from quorum.replay.exchange.costs import Costs, Deal
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import OrderFilled
-from tests.replay.venue import (
+from tests.support.replay.venue import (
     COIN,
     FLAT,
     IN_LONG,

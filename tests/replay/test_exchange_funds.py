@@ -11,7 +11,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import NO_CASH, OrderCanceled, OrderFilled
-from tests.replay.venue import Command, Row, bar, book_of, drive, frame_of, order, trade
+from tests.support.replay.venue import Command, Row, bar, book_of, drive, frame_of, order, trade
 
 BOUGHT = "A/USD@sim"
 SOLD = "B/USD@sim"

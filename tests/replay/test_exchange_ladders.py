@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from quorum.replay.exchange.instrument_orders import CLOSED, NOTHING_TO_CLOSE
 from quorum.schemas.events.execution import AT_LIMIT, OPPOSED, OrderFilled, OrderRequested
-from tests.replay.venue import (
+from tests.support.replay.venue import (
     FLAT,
     IN_LONG,
     LONG,

@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from tests.replay.venue import FLAT, LONG_BAR, SECOND, SLOW, Scene, bar, check_scene, order, quote, scenes, trade
+from tests.support.replay.venue import (
+    FLAT,
+    LONG_BAR,
+    SECOND,
+    SLOW,
+    Scene,
+    bar,
+    check_scene,
+    order,
+    quote,
+    scenes,
+    trade,
+)
 
 
 @scenes(

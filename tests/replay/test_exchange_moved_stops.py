@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.events.execution import OrderFilled
-from tests.replay.venue import FLAT, LONG, bar, book_of, cancel, guard, play
+from tests.support.replay.venue import FLAT, LONG, bar, book_of, cancel, guard, play
 
 NEW = replace(guard("new", "sell", stop="95"), replaces="old", exit_kind="trailing_stop")
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
@@ -18,7 +17,8 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderFilled
-from tests.replay.venue import (
+from tests.support.pinned import pinned
+from tests.support.replay.venue import (
     COIN,
     FLAT,
     IN_LONG,
@@ -40,10 +40,10 @@ from tests.replay.venue import (
     scenes,
     trade,
 )
-from tests.simulation.checker import violations
-from tests.simulation.harness import run
-from tests.simulation.hostile import START, Row, Run, Scenario
-from tests.simulation.hostile import frame_of as market_of
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import run
+from tests.support.simulation.hostile import START, Row, Run, Scenario
+from tests.support.simulation.hostile import frame_of as market_of
 
 DOWN = "100 100 80 80"
 

@@ -11,7 +11,7 @@ import pytest
 
 from quorum.replay.exchange.instrument_orders import Listing
 from quorum.schemas.events.execution import OrderFilled, Side
-from tests.replay.venue import (
+from tests.support.replay.venue import (
     FLAT,
     IN_LONG,
     LONG,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from quorum.replay.exchange.instrument_orders import WOULD_TAKE
-from tests.replay.venue import FLAT, SECOND, Command, Scene, bar, check_scene, order, quote, scenes, trade
+from tests.support.replay.venue import FLAT, SECOND, Command, Scene, bar, check_scene, order, quote, scenes, trade
 
 POSTED: list[tuple[float, Command]] = [(0, replace(order("a", "buy", limit="100"), post_only=True))]
 REJECTED = [f"a rejected at 0s: {WOULD_TAKE}"]

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import msgspec
 
-from tests.replay.venue import (
+from tests.support.replay.venue import (
     FLAT,
     IN_LONG,
     LONG,

@@ -9,7 +9,7 @@ from typing import Any
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled
-from tests.replay.venue import FLAT, bar, book_of, cancel, frame_of, ns, order, send, settle
+from tests.support.replay.venue import FLAT, bar, book_of, cancel, frame_of, ns, order, send, settle
 
 
 def names_of(count: int) -> tuple[str, ...]:

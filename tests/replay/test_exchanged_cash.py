@@ -15,10 +15,10 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled
-from tests.cli.commands import quorum
-from tests.cli.markets import import_bars, summary_of, write_book
-from tests.replay.test_actions import bars
-from tests.replay.test_currencies import DAYS, SONY, YEN, import_lean, in_yen, logged
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import import_bars, summary_of, write_book
+from tests.support.replay.actions import bars
+from tests.support.replay.currencies import DAYS, SONY, YEN, import_lean, in_yen, logged
 
 
 def sources(folder: Path) -> dict[str, float]:

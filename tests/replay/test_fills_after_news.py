@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 
 COIN = "BTC/USD@x"
 

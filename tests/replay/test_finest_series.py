@@ -11,9 +11,9 @@ import pytest
 
 from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_S
-from tests.cli.commands import quorum
-from tests.cli.markets import summary_of, write_book
-from tests.replay.venue import FLAT, IN_LONG, LONG, Row, Scene, bar, check_scene, order, quote, scenes, trade
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import summary_of, write_book
+from tests.support.replay.venue import FLAT, IN_LONG, LONG, Row, Scene, bar, check_scene, order, quote, scenes, trade
 
 COIN, HOURS = "ABC/USD@file", 240
 RULE = "Want(LONG, stop=bar.close * 0.995, target=bar.close * 1.01) if bar.close > bar.open else FLAT"

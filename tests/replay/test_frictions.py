@@ -30,9 +30,9 @@ from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.control import BookPaused, RulesChanged
 from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.strategies.host import loading
-from tests.cli import commands
-from tests.replay.archives import BTC, DAY, ETH, Row, archive, quote
-from tests.research.earnings.planted import MOVES, Planted, planted_run
+from tests.support.cli import commands
+from tests.support.replay.archives import BTC, DAY, ETH, Row, archive, quote
+from tests.support.research.earnings.planted import MOVES, Planted, planted_run
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 

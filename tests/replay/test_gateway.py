@@ -21,82 +21,19 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import ArchiveError, BookError, QuorumError
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.verdicts import InstructionPart, TextPart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import TextPart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.fields import UNPRINTABLE_IN_NAME, UNPRINTABLE_IN_TEXT
-
-T0 = 1_700_000_000 * NS_PER_S
-
-
-def book(on_unrecorded: Literal["ask", "hold", "fail"] = "ask") -> Book:
-    models = {"words": ModelSettings(kind="vader", latency_ms=250), "chart": ModelSettings(kind="trend")}
-    return Book(
-        name="b",
-        instruments=(Instrument(id="A@x"),),
-        analysts=AnalystSettings(models=("words", "chart")),
-        models=models,
-        on_unrecorded=on_unrecorded,
-    )
-
-
-def request(number: int = 0, model: str = "words", **changes: object) -> VerdictRequested:
-    at = T0 + number * NS_PER_MIN
-    text = TextPart(cites="t", observed_at=at, source="wire", text=f"A great win, number {number}", sentiment=1)
-    prompt = (InstructionPart(text="Vote."), text)
-    asked = VerdictRequested(
-        id=f"request-{number}-{model}",
-        key="A@x",
-        occurred_at=at,
-        observed_at=at,
-        book="b",
-        seq=number + 1,
-        question=f"question-{number}",
-        instrument="A@x",
-        model=model,
-        prompt=prompt,
-        prompt_version="v2",
-        prompt_sha256=sha256(b"\n".join(map(encode, prompt))).hexdigest(),
-        deadline_at=at + 30 * NS_PER_S,
-        trigger="cadence",
-    )
-    return msgspec.structs.replace(asked, **changes)
+from tests.support.replay.gateway import T0, book, request, verdict
 
 
 def gateway(on_unrecorded: Literal["ask", "hold", "fail"], *recorded: VerdictGiven | VerdictFailed) -> ReplayGateway:
     rules = book(on_unrecorded)
     cassette = RecordedVerdicts((f"entry {i}", verdict) for i, verdict in enumerate(recorded))
     return ReplayGateway(rules, cassette, offline_voters(rules))
-
-
-def verdict(asked: VerdictRequested, **changes: object) -> VerdictGiven:
-    """Return the verdict of a paid model, recorded live in the journal of another book."""
-    at = asked.observed_at + 1_800 * NS_PER_MS
-    default = VerdictGiven(
-        id=f"verdict-of-{asked.id}",
-        key=asked.key,
-        occurred_at=at,
-        observed_at=at,
-        book="live",
-        seq=77,
-        cause=asked.id,
-        question=asked.question,
-        instrument=asked.instrument,
-        model=asked.model,
-        action="SELL",
-        confidence=0.7,
-        reasoning="As recorded.",
-        prompt_sha256=asked.prompt_sha256,
-        reply_sha256="f" * 64,
-        prompt_tokens=900,
-        reply_tokens=80,
-        cost_usd=Decimal("0.0123"),
-        latency_ms=1_800,
-    )
-    return msgspec.structs.replace(default, **changes)
 
 
 def write_run(folder: Path, events: Iterable[Event]) -> Path:

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from quorum.schemas.events.execution import OrderFilled
-from tests.cli.markets import import_bars, import_text, summary_of, write_book
-from tests.replay.derivatives.test_chains import HOURS, RULE
-from tests.replay.test_currencies import logged
+from tests.support.cli.markets import import_bars, import_text, summary_of, write_book
+from tests.support.replay.chains import HOURS, RULE
+from tests.support.replay.currencies import logged
 
 FIRST, SECOND = "A/USD@a", "A/USD@b"
 CLOSES = [100.0, 101.0, 104.0, 99.0, 95.0, 98.0] * 5

@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.warm_up_bars import histories
-from tests.replay.archives import BTC, DAY, ETH, archive, bar, trade
+from tests.support.replay.archives import BTC, DAY, ETH, archive, bar, trade
 
 BOOK = Book(
     name="test",

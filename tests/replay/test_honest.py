@@ -12,7 +12,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import stub_model
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.money import ZERO
 from quorum.archive.reader.archive import open_archive
@@ -30,10 +29,11 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL
-from tests.replay.archives import BTC, DAY, archive, bar, trade, tweet
-from tests.replay.cassettes import bars, book, replay
-from tests.replay.forging import seal
-from tests.schemas.samples import full
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.replay.archives import BTC, DAY, archive, bar, trade, tweet
+from tests.support.replay.cassettes import bars, book, replay
+from tests.support.replay.forging import seal
+from tests.support.schemas.samples import full
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
 LINES = {path.stem: len(path.read_bytes().splitlines()) for path in (SESSION / "log").glob("*.jsonl")}

@@ -28,12 +28,12 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderReque
 from quorum.schemas.events.market import BarClosed, FundingSettled
 from quorum.schemas.events.rollout import CandidateScored
 from quorum.storage.book.files import load_book
-from tests.agents.builders import BTC, ETH, at, bar
-from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.models import write_model
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.builders import BTC, ETH, at, bar
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.models import write_model
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book, rule_file
 
 HOURLY: dict[str, Any] = {
     "features": {"bar_s": 3600, "ema_fast": 2, "ema_slow": 9},

@@ -18,9 +18,9 @@ from quorum.reports.projection import Projection
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
-from tests.cli.markets import summary_of, write_book
-from tests.replay import test_currencies
-from tests.replay.test_actions import import_lean, positions
+from tests.support.cli.markets import summary_of, write_book
+from tests.support.replay.actions import import_lean, positions
+from tests.support.replay.currencies import import_lean as import_lean_prices
 
 pytestmark = pytest.mark.slow
 ALL_IN = {"order_pct": 99.75, "max_position_pct": 200, "max_exposure_pct": 200}
@@ -97,7 +97,7 @@ def adjusted(folder: Path, lean: Path, symbol: str, first: str, end: str, **chan
     """Buy after the first close on adjusted prices, which are LEAN's default, and return the equity and the fill."""
     rows = (line.split(",") for line in (lean / f"factor_files/{symbol}.csv").read_text().split())
     factor = next(float(paid) * float(split) for day, paid, split, _ in rows if day >= end)
-    test_currencies.import_lean(folder, lean / f"daily/{symbol}.zip", "S@us", first, end, factor / 1e4)
+    import_lean_prices(folder, lean / f"daily/{symbol}.zip", "S@us", first, end, factor / 1e4)
     instrument = {"id": "S@us", "lot_size": 1, "tick_size": "0.00000001", "calendar": "XNYS"}
     fees = {"fee_per_share": 0.005, "min_fee": 1}
     equity = summary_of(write_book(folder, [], instruments=[instrument], venue=fees, **changes))["end_equity"]

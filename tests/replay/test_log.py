@@ -17,7 +17,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage import log as log_module
 from quorum.storage.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, NoLog, open_log
 from quorum.storage.rundir import RunDir
-from tests.replay.memorylog import MemoryLog
+from tests.support.replay.memorylog import MemoryLog
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "session" / "log"
 EVENTS = sorted(

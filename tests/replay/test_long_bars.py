@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from quorum.reports.pages.choice import read_choice
-from tests.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 
 CLOSES = np.array([100, 100, 102, 101, 104, 103, 107, 105, 106, 110, 108, 111, 112], float)
 RETURNS = CLOSES[1:] / CLOSES[:-1] - 1

@@ -22,12 +22,26 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRejected, Side
 from quorum.schemas.zones import DAY_S, HOUR_S
-from tests.agents.builders import BTC
-from tests.agents.scene import all_of
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.replay.venue import COIN, SPOT, T0, Command, Row, book_of, drive, frame_of, guard, order, quote, send, trade
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.builders import BTC
+from tests.support.agents.scene import all_of
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.replay.venue import (
+    COIN,
+    SPOT,
+    T0,
+    Command,
+    Row,
+    book_of,
+    drive,
+    frame_of,
+    guard,
+    order,
+    quote,
+    send,
+    trade,
+)
+from tests.support.strategies.rules import rule_book, rule_file
 
 STOCK = replace(SPOT, lot_size=Decimal(1), tick_size=Decimal("0.01"), min_notional=Decimal(0), shortable=True)
 MIDNIGHT = -T0 % NS_PER_DAY // NS_PER_S

@@ -9,7 +9,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from benchmarks.stubmodel import StubModel, stub_model
 from quorum.cli.backtest import why_not
 from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
@@ -27,7 +26,8 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from quorum.schemas.events.verdicts import QuestionAsked, requests_of
 from quorum.storage.rundir import RunDir
-from tests.replay.cassettes import bars, book, record, replay
+from tests.support.connectors.models.stubmodel import StubModel, stub_model
+from tests.support.replay.cassettes import bars, book, record, replay
 
 RULE = StrategySettings(mode="advisory")
 SHOWN = RagSettings(show_to_models=True, min_weighted_win_rate=0, min_similarity=0.1)

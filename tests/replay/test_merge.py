@@ -15,7 +15,7 @@ from quorum.agents.common.frame import TRADE
 from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
 from quorum.archive.reader.rows import Rows, series_code
 from quorum.schemas.errors import ArchiveError
-from tests.replay.archives import BTC, ETH
+from tests.support.replay.archives import BTC, ETH
 
 Tick = tuple[int, int, int]
 """Time, instrument and number. Ticks with equal instrument and number are duplicates."""

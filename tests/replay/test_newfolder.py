@@ -15,7 +15,7 @@ from quorum.replay.settings import Settings
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import WRITING, NewFolder, other_files
 from quorum.storage.book.files import load_book
-from tests.cli.commands import SESSION
+from tests.support.cli.commands import SESSION
 
 NAMES = ("log/a", "log/b", "figures", "page")
 OLD = {"log/a": "old", "log/b": "old", "page": "old", "notes": "mine"}

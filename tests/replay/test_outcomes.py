@@ -12,11 +12,11 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.storage.rundir import RunDir
-from tests.replay.excursions import naive_excursion
-from tests.replay.market import IDS, START, engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.replay.recording import record, replayed
-from tests.replay.test_questions import asking, quiet
+from tests.support.replay.excursions import naive_excursion
+from tests.support.replay.market import IDS, START, engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.replay.questions import asking, quiet
+from tests.support.replay.recording import record, replayed
 
 BOOK = asking(instruments=2, features=FeatureSettings(ema_fast=5, ema_slow=12))
 MARKET = quiet(1, 600, 2)

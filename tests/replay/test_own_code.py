@@ -25,13 +25,13 @@ from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL, FileLog
 from quorum.storage.rundir import BOOK, RunDir
 from quorum.streams.desk.bookhost import BookHost
-from tests.agents.builders import at, bar
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.replay.archives import archive
-from tests.replay.forging import seal
-from tests.simulation.hostile import Run, Scenario
-from tests.simulation.live import LiveHost
+from tests.support.agents.builders import at, bar
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.replay.archives import archive
+from tests.support.replay.forging import seal
+from tests.support.simulation.hostile import Run, Scenario
+from tests.support.simulation.live import LiveHost
 
 COIN = "A/USD@x"
 CLOSES = [100.0 + day % 5 for day in range(40)]

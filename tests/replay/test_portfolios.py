@@ -17,9 +17,9 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
-from tests.strategies.portfolios import portfolio_file
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.strategies.portfolios import portfolio_file
 
 MARCH = dates("2024-03-01", 31)
 ROTATION = portfolio_file('return {"A": 0.98} if day.day == 1 else {"B": 0.98} if day.day == 3 else None')

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.cli.markets import import_bars, import_text, summary_of, write_book
-from tests.replay.test_actions import DAYS, STOCK, actions
+from tests.support.cli.markets import import_bars, import_text, summary_of, write_book
+from tests.support.replay.actions import DAYS, STOCK, actions
 
 BOOKS: dict[str, dict[str, Any]] = {
     "stops": {"risk": {"sizing": "risk_per_trade"}, "strategy": {"stop_atr": 2, "target_atr": 3}},

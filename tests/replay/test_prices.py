@@ -11,9 +11,9 @@ import pytest
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, forced_by
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
-from tests.replay.test_currencies import logged
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.replay.currencies import logged
 
 OIL = {
     "id": "CL/USD@cme",

@@ -17,9 +17,9 @@ from quorum.replay.audit.software import compare_software
 from quorum.replay.provenance import Provenance, this_provenance
 from quorum.schemas.codec import encode
 from quorum.streams.desk.bookhost import BookHost
-from tests.agents.builders import T0
-from tests.architecture.tree import ROOT
-from tests.cli.commands import quorum
+from tests.support.agents.builders import T0
+from tests.support.architecture.tree import ROOT
+from tests.support.cli.commands import quorum
 
 COMMIT = "1f" * 20
 

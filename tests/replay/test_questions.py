@@ -34,36 +34,15 @@ from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.log import log_sha256_of
-from tests.replay.archives import archive as write_archive
-from tests.replay.market import Market, book_of
-from tests.replay.memorylog import MemoryLog
-from tests.replay.recording import edit, of_kind, record, replayed, with_gaps
-from tests.tiers import sized
+from tests.support.replay.archives import archive as write_archive
+from tests.support.replay.market import Market, book_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.replay.questions import MODELS, asking, quiet
+from tests.support.replay.recording import edit, of_kind, record, replayed, with_gaps
+from tests.support.tiers import sized
 
-MODELS = ("vader", "finance", "trend")
 MODES: tuple[Mode, ...] = ("consensus", "override", "advisory")
 JOURNAL, SIGNALS = "log/journal.jsonl", "log/signals.jsonl"
-
-
-def asking(mode: Mode = "override", instruments: int = 1, *, ttl: int = 60, agree: int = 1, **changes: Any) -> Book:
-    """Return a book that asks every 5 minutes; each model has an opinion and its own latency."""
-    strategy = StrategySettings(mode=mode, stop_atr=2.0, target_atr=3.0, override_confidence=0.3, bias_ttl_min=ttl)
-    latencies = dict(zip(MODELS, (900, 20, 200), strict=True))
-    models = {name: ModelSettings(kind="trend", latency_ms=ms) for name, ms in latencies.items()}
-    usual = {
-        "analysts": AnalystSettings(models=MODELS, every_min=5),
-        "models": models,
-        "consensus": ConsensusSettings(agree=agree),
-        "strategy": strategy,
-    }
-    return book_of(mode, instruments, **(usual | changes))
-
-
-def quiet(seed: int, minutes: int = 500, instruments: int = 1) -> Market:
-    """Return a market without texts and commands."""
-    market = Market(seed, minutes, instruments)
-    market.inputs = []
-    return market
 
 
 @pytest.fixture

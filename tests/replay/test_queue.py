@@ -15,7 +15,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, verdicts_
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
-from tests.connectors.models.asking import AT, question
+from tests.support.connectors.models.asking import AT, question
 
 DEADLINE_S, QUESTIONS = 30, 59
 HOLD = computed(Opinion(action="HOLD", confidence=0.5, reasoning="Wait."))

@@ -12,7 +12,7 @@ from quorum.archive.reader.locate import find_files
 from quorum.archive.reader.row_reader import RowReader
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.fields import MAX_INSTRUMENTS
-from tests.replay.archives import BTC, DAY, ETH, Row, bar, table, trade
+from tests.support.replay.archives import BTC, DAY, ETH, Row, bar, table, trade
 
 FIRST = [trade(BTC, number, DAY + number // 2) for number in range(4)]
 

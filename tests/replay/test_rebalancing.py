@@ -13,10 +13,10 @@ import pytest
 from quorum.agents.common.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY
-from tests.agents.builders import T0, bar
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book
+from tests.support.agents.builders import T0, bar
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book
 
 NAMES, DAYS, CASH = tuple(f"{name}/USD@x" for name in "ABCD"), 20, 100_000
 ROOMY: dict[str, Any] = {

@@ -12,7 +12,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import StubModel, stub_model
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.ask_models import InterruptedRecordingError
 from quorum.replay.cassette.find_questions import Span, estimate
@@ -34,7 +33,8 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.storage.cassette import read_cassette
 from quorum.storage.rundir import RunDir
-from tests.replay.cassettes import MODELS, bars, book, model, record, replay
+from tests.support.connectors.models.stubmodel import StubModel, stub_model
+from tests.support.replay.cassettes import MODELS, bars, book, model, record, replay
 
 pytestmark = pytest.mark.slow
 

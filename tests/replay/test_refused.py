@@ -18,8 +18,8 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.journal.intake import Intake
 from quorum.streams.raw_records import Record
-from tests.connectors.lake.lakes import START_NS, fill, kafka_record
-from tests.replay.archives import sequence
+from tests.support.connectors.lake.lakes import START_NS, fill, kafka_record
+from tests.support.replay.archives import sequence
 
 KEY = "BTC/USDT@binance"
 BOOK = Book(name="btc", instruments=(Instrument(id=KEY),))

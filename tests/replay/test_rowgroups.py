@@ -16,7 +16,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.row_groups import RowFilter, groups, zones
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
-from tests.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table, trade
+from tests.support.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table, trade
 
 GROUP_ROWS = 10
 

@@ -31,7 +31,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.book.files import load_book
 from quorum.storage.log import FileLog, LogMode
 from quorum.storage.rundir import RunDir
-from tests.replay.archives import BTC, DAY, bar, book, table
+from tests.support.replay.archives import BTC, DAY, bar, book, table
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
 BOOK = load_book(SESSION / "book.yaml")

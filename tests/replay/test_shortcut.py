@@ -12,7 +12,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from benchmarks.pinned import pinned
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import Bars, bars_table
 from quorum.research.books import changed_settings
@@ -25,7 +24,8 @@ from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import build_book
 from quorum.strategies.library import library
-from tests.tiers import sampled
+from tests.support.pinned import pinned
+from tests.support.tiers import sampled
 
 NAME, ROWS, BOOKS = "X/USD@test", 120, 25
 BOOK: dict[str, Any] = pinned(

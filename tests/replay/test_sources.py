@@ -19,7 +19,7 @@ from quorum.archive.layout import SCHEMAS, write
 from quorum.archive.reader.archive import Archive, open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
-from tests.replay.archives import (
+from tests.support.replay.archives import (
     BTC,
     DAY,
     ETH,
@@ -32,7 +32,7 @@ from tests.replay.archives import (
     table,
     trade,
 )
-from tests.tiers import sized
+from tests.support.tiers import sized
 
 KINDS = {BAR: "bars", TRADE: "trades", QUOTE: "quotes"}
 

@@ -12,7 +12,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from tests.replay.archives import BTC, DAY, archive, bar, book, news, table, tweet
+from tests.support.replay.archives import BTC, DAY, archive, bar, book, news, table, tweet
 
 
 def ids(events: object) -> list[str]:

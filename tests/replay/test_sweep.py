@@ -22,7 +22,7 @@ from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import build_book
-from tests.replay.fake_run import book_of
+from tests.support.replay.fake_run import book_of
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SOURCES = Sources(archive=EXAMPLES / "archive", end_ns=1_704_240_000_000_000_000)

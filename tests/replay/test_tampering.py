@@ -27,10 +27,10 @@ from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL, SUMS
-from tests.replay.archives import archive
-from tests.replay.forging import seal
-from tests.schemas.samples import full, sparse
-from tests.tiers import sized
+from tests.support.replay.archives import archive
+from tests.support.replay.forging import seal
+from tests.support.schemas.samples import full, sparse
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 

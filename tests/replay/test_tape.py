@@ -18,8 +18,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.storage import cassette as files
 from quorum.storage.cassette import CassetteWriter, RunMark, is_cassette, read_cassette, read_entries
-from tests.connectors.models.test_budget import ended, started
-from tests.replay.test_gateway import request, verdict
+from tests.support.connectors.models.calls import ended, started
+from tests.support.replay.gateway import request, verdict
 
 ROOT = Path(__file__).parents[2]
 FIRST = "00000001.cassette"

@@ -21,15 +21,15 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.book.files import load_book
 from quorum.storage.warm_up_events import bar_tables
-from tests.agents.builders import T0, at, bar
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.replay.memorylog import MemoryLog
-from tests.replay.test_currencies import logged
-from tests.replay.test_universe import DAILY, DAYS, member
-from tests.strategies.models import SOURCE
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book
+from tests.support.agents.builders import T0, at, bar
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.replay.currencies import logged
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.replay.universe import DAILY, DAYS, member
+from tests.support.strategies.models import SOURCE
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book
 
 EAST, MID, WEST, PAIR = "EAST/USD@x", "MID/USD@x", "WEST/USD@x", "EUR/USD@x"
 CLOSES = {EAST: 6, MID: 16, WEST: 21, PAIR: 24}

@@ -25,22 +25,16 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import build_book, load_book, trust_books
-from tests.agents.builders import T0, at, bar, trade
-from tests.agents.scene import Scene
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, summary_of, write_book
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.builders import T0, at, bar, trade
+from tests.support.agents.scene import Scene
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import summary_of, write_book
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.replay.universe import DAILY, DAYS, member
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book, rule_file
 
-DAYS = dates("2024-01-01", 60)
 A, B, C = (f"{name}/USD@x" for name in "ABC")
-DAILY: dict[str, Any] = {
-    "features": {"bar_s": 86_400},
-    "mark_every_min": 1440,
-    "risk": {"order_pct": 20, "max_exposure_pct": 50, "max_price_age_s": 172_800},
-    "venue": {"latency_ms": 0, "slippage_bps": 0, "max_volume_pct": None},
-}
 BREAKERS = {"max_drawdown_pct": 30, "max_daily_loss_pct": 2, "max_rolling_loss_pct": 2.5}
 IMPORTS = "from quorum.indicators import market_mean, rank, roc"
 DEAREST = rule_file("return LONG if place == 1 else FLAT", "place=rank(close)", IMPORTS)
@@ -80,12 +74,6 @@ def weights(day, gain=across(roc(1)), closes=across(window(2))):
 Prices = Mapping[str, Sequence[float]]
 """By day; 0 for a day without a bar."""
 Lines = dict[str, list[bytes]]
-
-
-def member(name: str, *days: int) -> dict[str, Any]:
-    """Return an instrument that joins and leaves on these days, in turn."""
-    named = [*(DAYS[day] for day in days), ""]
-    return {"id": name, "member": [f"{joined}/{left}" for joined, left in zip(named[::2], named[1::2], strict=False)]}
 
 
 def frames_of(book: Book, prices: Prices, rows: int) -> list[Frame]:

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import OrderFilled
-from tests.replay.venue import COIN, bar, book_of, cancel, frame_of, ns, order, play, send, settle
-from tests.simulation.sessions import HOURS
+from tests.support.replay.venue import COIN, bar, book_of, cancel, frame_of, ns, order, play, send, settle
+from tests.support.simulation.sessions import HOURS
 
 CALM = bar(0, "100 100 100 100")
 

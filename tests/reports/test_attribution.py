@@ -21,9 +21,9 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.execution import OrderRequested
 from quorum.storage.book.files import read_settings
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.replay.fake_run import START, FakeRun, book_of
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.replay.fake_run import START, FakeRun, book_of
 
 BTC, HOUR = "BTC/USD@test", 60 * NS_PER_MIN
 

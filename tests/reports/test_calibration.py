@@ -16,7 +16,7 @@ from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.rundir import RunDir
-from tests.replay.fake_run import START, FakeRun, book_of
+from tests.support.replay.fake_run import START, FakeRun, book_of
 
 BTC = "BTC/USDT@x"
 

@@ -10,7 +10,7 @@ from quorum.reports.candles import Candles, Shares
 from quorum.reports.measures import candle_samples
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from tests.replay.fake_run import START, book_of
+from tests.support.replay.fake_run import START, book_of
 
 IDS, MINUTES = ("A/USD@x", "B/USD@x"), 2 * 1_440
 PRICES = np.random.default_rng(0).uniform(90, 110, MINUTES).round(2)

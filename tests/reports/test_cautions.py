@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from benchmarks.pinned import pinned
 from quorum.archive.reader.archive import open_archive
 from quorum.reports.measures.caveats import cautions
 from quorum.schemas.book.parse import parse_book
-from tests.replay.archives import BTC, archive, bar, tweet
+from tests.support.pinned import pinned
+from tests.support.replay.archives import BTC, archive, bar, tweet
 
 VOTERS = {name: {"kind": name} for name in ("vader", "finance", "trend")}
 

@@ -16,7 +16,7 @@ from quorum.reports.measures.trading_days import TradingDays
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import VenueSettings
 from quorum.schemas.book.instrument import Instrument
-from tests.replay.fake_run import book_of
+from tests.support.replay.fake_run import book_of
 
 HOUR = 3600 * NS_PER_S
 MONDAY = 17_168 * NS_PER_DAY  # 2017-01-02

@@ -20,8 +20,8 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, VerdictRequested
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import SESSION
-from tests.replay.fake_run import START, FakeRun, book_of
+from tests.support.cli.commands import SESSION
+from tests.support.replay.fake_run import START, FakeRun, book_of
 
 RUN = RunDir(SESSION)
 MODELS = sorted(RUN.book().analysts.models)

@@ -12,8 +12,8 @@ from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderReq
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import TextPart, VerdictFailed, VerdictGiven
 from quorum.storage.rundir import RunDir
-from tests.replay.fake_run import START, FakeRun, book_of
-from tests.replay.plausible import HOSTILE
+from tests.support.replay.fake_run import START, FakeRun, book_of
+from tests.support.replay.plausible import HOSTILE
 
 BTC = "BTC/USD@x"
 AT = START + 10 * NS_PER_MIN

@@ -16,7 +16,7 @@ from quorum.reports.measures.late_bars import LateBars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.zones import DAY_S
-from tests.agents.builders import T0, make_book
+from tests.support.agents.builders import T0, make_book
 
 NAMES, ROWS = ("A/USD@x", "B/USD@x"), 200
 

@@ -12,8 +12,8 @@ from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.equity_marks import Marking, Priced, marked_equity
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from tests.agents.builders import make_book
-from tests.schemas.samples import sparse
+from tests.support.agents.builders import make_book
+from tests.support.schemas.samples import sparse
 
 BOOK = make_book()
 INSTRUMENT = BOOK.instruments[0].id

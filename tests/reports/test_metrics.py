@@ -19,7 +19,7 @@ from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, Met
 from quorum.reports.measures.trades import Activity
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from tests.replay.fake_run import book_of
+from tests.support.replay.fake_run import book_of
 
 START = 17_168 * NS_PER_DAY  # a Monday
 

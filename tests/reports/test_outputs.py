@@ -21,8 +21,8 @@ from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.rundir import RunDir
-from tests.replay.fake_run import START, FakeRun, book_of
-from tests.replay.plausible import plausible
+from tests.support.replay.fake_run import START, FakeRun, book_of
+from tests.support.replay.plausible import plausible
 
 BTC, ETH = "BTC/USD@x", "ETH/USD@x"
 WRITTEN = ("summary.json", "trades.csv", "round_trips.csv", "equity.parquet", "report.html")

@@ -19,8 +19,8 @@ from quorum.reports.measures.price_samples import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.storage.rundir import RunDir
-from tests.agents.markets import Market, markets
-from tests.cli.markets import import_bars, summary_of, write_book
+from tests.support.agents.markets import Market, markets
+from tests.support.cli.markets import import_bars, summary_of, write_book
 
 Samples = dict[tuple[str, int], tuple[int, float]]
 

@@ -20,9 +20,9 @@ from quorum.reports.pages.figures import downsample
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.run_report import CompiledTemplates, script_json
 from quorum.schemas.events.decisions import ConsensusReached
-from tests.replay.fake_run import FakeRun, book_of
-from tests.replay.plausible import HOSTILE, plausible
-from tests.tiers import sized
+from tests.support.replay.fake_run import FakeRun, book_of
+from tests.support.replay.plausible import HOSTILE, plausible
+from tests.support.tiers import sized
 
 BTC, ETH = "BTC/USD@x", "ETH/USD@x"
 

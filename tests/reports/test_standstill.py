@@ -22,7 +22,7 @@ from quorum.schemas.events.decisions import (
     TradeRejected,
     Vote,
 )
-from tests.replay.fake_run import MODELS, START, FakeRun, book_of
+from tests.support.replay.fake_run import MODELS, START, FakeRun, book_of
 
 BTC = "BTC/USD@x"
 DAYS = 100

@@ -16,7 +16,7 @@ from quorum.research.charts import sweep_chart
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import write_sweep_page
 from quorum.schemas.book.parse import Scalar
-from tests.replay.fake_run import book_of
+from tests.support.replay.fake_run import book_of
 
 STOP = Stop(at="2024-04-03T00:00:00.000Z", why="the <b>drawdown</b> breaker tripped", idle_days=200.0)
 

@@ -25,9 +25,9 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
 from quorum.storage import log, spool
 from quorum.storage.rundir import BOOK, RunDir
-from tests.replay.fake_run import START, FakeRun, book_of
-from tests.simulation.live import LiveHost
-from tests.simulation.options import mixed_options, scenario_with
+from tests.support.replay.fake_run import START, FakeRun, book_of
+from tests.support.simulation.live import LiveHost
+from tests.support.simulation.options import mixed_options, scenario_with
 
 BTC = "BTC/USD@x"
 

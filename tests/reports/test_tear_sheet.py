@@ -10,8 +10,8 @@ import pytest
 
 from quorum.reports.measures.routine import FREE_SHORTS, most_important
 from quorum.reports.pages.tear_sheet import read_tear_sheet
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, write_book
 
 
 def test_a_grave_caveat_is_never_folded_away_and_a_routine_one_always_is() -> None:

@@ -21,9 +21,9 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import FundingPaid
 from quorum.storage.rundir import RunDir
-from tests.agents.scene import only
-from tests.replay.fake_run import START, FakeRun, book_of
-from tests.replay.plausible import HOSTILE, plausible
+from tests.support.agents.scene import only
+from tests.support.replay.fake_run import START, FakeRun, book_of
+from tests.support.replay.plausible import HOSTILE, plausible
 
 BTC, ETH = "BTC/USD@x", "ETH/USD@x"
 CENT = Decimal("0.01")

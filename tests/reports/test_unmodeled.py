@@ -13,8 +13,8 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.currencies import currency_of
 from quorum.storage.book.files import load_book
-from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.cli.commands import quorum, refusal
+from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 STOCK, OTHER, COIN = "ACME/USD@us", "ELSE/USD@us", "BTC/USD@x"
 WEEKDAYS, EVERY_DAY = dates("2024-03-04", 10, weekdays=True), dates("2024-03-04", 10)

@@ -26,8 +26,8 @@ import quorum
 from quorum.replay.engine import Engine
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.books import changed_settings
-from tests.cli.commands import EXAMPLES, refusal
-from tests.cli.commands import quorum as command
+from tests.support.cli.commands import EXAMPLES, refusal
+from tests.support.cli.commands import quorum as command
 
 BTC = EXAMPLES / "btc.yaml"
 SHORT: dict[str, Any] = {"end": "2024-01-02T06:00"}

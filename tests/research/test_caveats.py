@@ -13,7 +13,7 @@ import pytest
 
 from quorum import Run, columns, replay
 from quorum.reports.pages.tear_sheet import remarks_of
-from tests.cli.commands import quorum
+from tests.support.cli.commands import quorum
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}

@@ -12,8 +12,8 @@ import pytest
 import quorum
 from quorum.reports.pages.choice import read_choice
 from quorum.research.run import Run
-from tests.cli.commands import quorum as command
-from tests.cli.markets import dates, import_bars, write_book
+from tests.support.cli.commands import quorum as command
+from tests.support.cli.markets import dates, import_bars, write_book
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 A, B = "A/USD@x", "B/USD@x"

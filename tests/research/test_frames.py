@@ -14,19 +14,13 @@ from quorum.indicators import across, series
 from quorum.schemas.book.code import Code
 from quorum.storage.study import Study
 from quorum.strategies.library import FOLLOWERS, built_in_name, follower
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, write_book
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import write_book
+from tests.support.research.frames import FREE, WANTED, check_signal, week
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 
 
-def week() -> dict[str, Any]:
-    prices = dict.fromkeys(("Open", "High", "Low", "Close"), np.arange(100, 101, 0.125))
-    return {"Date": np.array(dates("2024-03-04", 8, weekdays=True), "datetime64[ns]"), "Volume": [1e9] * 8, **prices}
-
-
-WANTED = {"wanted": [None, 1, None, 1, 0, 0, -1, -1]}
-FREE: dict[str, Any] = {"venue": {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}}
 BOUGHT_AND_HELD = 100_000 + 100_000 // 100.125 * (100.875 - 100.125)
 """The final equity of the week, if the cash buys whole shares at the second open."""
 
@@ -37,13 +31,6 @@ def test_a_signal_trades_at_the_next_open(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.chdir(tmp_path)
     book = write_book(tmp_path, [], instruments=[{"id": "A@x", "calendar": calendar}], risk={"order_pct": 10})
     check_signal(book, pa.table(week() | WANTED)[::-1])
-
-
-def check_signal(book: Path | None, frame: Any) -> None:
-    run = api.replay(book, bars=frame, signal=frame["wanted"], report=False, out="run", venue={"slippage_bps": 0})
-    assert run.orders.column("side").to_pylist() == ["buy", "sell", "sell"]
-    assert run.fills.column("price").to_pylist() == pytest.approx([100.25, 100.625, 100.875], abs=0.02)
-    assert quorum("audit", "run").code == 0
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import pytest
 
 import quorum
 from quorum import FLAT, LONG, SHORT
-from tests.research.test_sizes import FREE, Row, answering, bars_of, quantities, replayed
+from tests.support.research.sizes import FREE, Row, answering, bars_of, quantities, replayed
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 

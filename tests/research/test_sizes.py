@@ -9,20 +9,15 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import pyarrow as pa
 import pytest
 
 import quorum
 from quorum import FLAT, LONG, SHORT, Want, rule
 from quorum.indicators import position
-from tests.tiers import sized
+from tests.support.research.sizes import CASH, FREE, Row, answering, bars_of, quantities, replayed, trades
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-
-CASH = 100_000
-FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
-Row = float | tuple[float, ...]
-"""A bar with one price, with an open and a close, or with open, high, low and close."""
 
 
 @pytest.fixture(autouse=True)
@@ -30,58 +25,9 @@ def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def bars_of(rows: Sequence[Row], symbol: str, step: str = "D") -> pa.Table:
-    prices = [row if isinstance(row, tuple) else (row,) for row in rows]
-    columns = {
-        "date": (np.array("2024-03-01", f"M8[{step}]") + np.arange(len(rows))).astype("M8[s]"),
-        "symbol": [symbol] * len(rows),
-        "open": [float(each[0]) for each in prices],
-        "high": [float(max(each)) for each in prices],
-        "low": [float(min(each)) for each in prices],
-        "close": [float(each[-1]) for each in prices],
-        "volume": [1e9] * len(rows),
-    }
-    return pa.table(columns)
-
-
-def replayed(strategy: Any, *prices: Sequence[Row], lot: float = 1, step: str = "D", **settings: Any) -> quorum.Run:
-    """Backtest instruments called A, B and so on, without costs. Their first bar is that of 1 March."""
-    symbols = "ABCD"[: len(prices)]
-    terms = {"lot_size": lot, "tick_size": 0.01, "calendar": "24/7", "shortable": True}
-    book = {
-        "name": "sizes",
-        "cash": CASH,
-        "instruments": [{"id": f"{symbol}/USD@x", **terms} for symbol in symbols],
-        "features": {"bar_s": 86_400 if step == "D" else 60},
-        "venue": FREE,
-    }
-    bars = pa.concat_tables(bars_of(rows, symbol, step) for rows, symbol in zip(prices, symbols, strict=True))
-    return quorum.replay(book | settings, bars=bars, rule=strategy, report=False)
-
-
-def answering(*columns: Sequence[Any]) -> Any:
-    """Return a rule that gives each instrument one answer a day, and then keeps the last."""
-
-    def wanted(bar: Any, last: float) -> Any:
-        answers = columns[bar.instrument]
-        return answers[bar.day - 1] if bar.day <= len(answers) else last
-
-    return rule(wanted)
-
-
 def rebalancing(*rows: Sequence[float] | None) -> Any:
     """Return a portfolio that has one row of weights a day."""
     return quorum.portfolio(every="bar")(lambda day, left=[*rows]: left.pop(0) if left else None)
-
-
-def trades(run: quorum.Run) -> list[tuple[str, float, float]]:
-    """Return each fill's symbol, signed quantity and price."""
-    signs = {"BUY": 1, "SELL": -1}
-    return [(x["instrument"][0], signs[x["action"]] * x["quantity"], x["price"]) for x in run.fills.to_pylist()]
-
-
-def quantities(run: quorum.Run) -> list[float]:
-    return [quantity for _, quantity, _ in trades(run)]
 
 
 def cash_of(run: quorum.Run) -> float:

@@ -13,7 +13,7 @@ from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, sections, settings_in
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 SCHEMA = book_schema(setting_docs())
 VALIDATOR = Draft7Validator(SCHEMA)

@@ -12,7 +12,7 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
-from tests.schemas.numbers import NUMBERS_OF_A_BOOK, Number
+from tests.support.schemas.numbers import NUMBERS_OF_A_BOOK, Number
 
 PROMPT = {"name": "p", "version": 1, "text": "Vote."}
 LIMITS = ("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss")

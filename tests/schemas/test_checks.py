@@ -18,8 +18,8 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.samples import full
-from tests.schemas.strategies import events
+from tests.support.schemas.samples import full
+from tests.support.schemas.strategies import events
 
 AT = 1_700_000_000 * NS_PER_S
 

@@ -25,9 +25,9 @@ from quorum.schemas.events.decisions import ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.samples import full, sparse
-from tests.schemas.strategies import events
-from tests.schemas.test_jsonschema import validator
+from tests.support.schemas.samples import full, sparse
+from tests.support.schemas.strategies import events
+from tests.support.schemas.validation import validator
 
 ROOT = Path(__file__).parents[2]
 SAMPLES: tuple[Record, ...] = (
@@ -112,7 +112,7 @@ def test_omits_values_that_equal_their_default(sample: Record) -> None:
 SEEDED = """
 import sys
 from quorum.schemas.codec import decode, encode
-from tests.schemas.samples import full
+from tests.support.schemas.samples import full
 from quorum.schemas.events.control import RulesChanged
 from msgspec.structs import replace
 names = {"order_pct", "max_position_pct", "max_exposure_pct", "max_order_notional", "max_price_age_s"}

@@ -24,7 +24,7 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.fields import MAX_AMOUNT, MAX_PAID, MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE, PRICE
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.bounds import (
+from tests.support.schemas.bounds import (
     BAD_NUMBERS,
     CASES,
     ENUMS,
@@ -41,7 +41,7 @@ from tests.schemas.bounds import (
     fields_of,
     part_of,
 )
-from tests.schemas.samples import full
+from tests.support.schemas.samples import full
 
 
 def assert_refused(path: str, value: object) -> None:

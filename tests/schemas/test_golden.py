@@ -11,7 +11,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import Catalogue, decode, encode
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.samples import GOLDEN, HINT, golden_lines
+from tests.support.schemas.samples import GOLDEN, HINT, golden_lines
 
 FILES = sorted(GOLDEN.rglob("*.jsonl"))
 

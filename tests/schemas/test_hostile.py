@@ -17,8 +17,8 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.samples import full, sparse
-from tests.schemas.strategies import events
+from tests.support.schemas.samples import full, sparse
+from tests.support.schemas.strategies import events
 
 TRADE = encode(sparse(TradeTicked))
 FILL = encode(sparse(OrderFilled))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from decimal import Decimal
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -16,23 +15,11 @@ from jsonschema import Draft202012Validator
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.bounds import BAD_NUMBERS, CASES, GOOD_NUMBERS, as_type_of, changed, fields_of
-from tests.schemas.samples import GOLDEN, full, golden_lines
+from tests.support.schemas.bounds import BAD_NUMBERS, CASES, GOOD_NUMBERS, as_type_of, changed, fields_of
+from tests.support.schemas.samples import GOLDEN, full, golden_lines
+from tests.support.schemas.validation import DOCS, published, validator
 
-DOCS = Path(__file__).parents[2] / "docs"
 NAMES = [kind.__name__ for kind in EVENT_TYPES]
-
-
-@cache
-def published(name: str) -> dict[str, Any]:
-    """Return an event type's schema as published in the docs."""
-    schema: dict[str, Any] = json.loads((DOCS / "schemas" / f"{name}.json").read_text())
-    return schema
-
-
-@cache
-def validator(name: str) -> Draft202012Validator:
-    return Draft202012Validator(published(name))
 
 
 def fits(event: Event) -> bool:

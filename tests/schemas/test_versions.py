@@ -12,7 +12,7 @@ from quorum.schemas.codec import UPCASTERS, Catalogue, decode, encode, version_o
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.fields import Name, PositiveInt, Price
 from quorum.schemas.topics import EVENT_TYPES
-from tests.schemas.samples import full, sparse
+from tests.support.schemas.samples import full, sparse
 
 
 class FundingPaid(Event, frozen=True, kw_only=True):

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import BAR, Frame
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.execution import Auction, OrderRequested
-from tests.simulation.harness import faults_of, logged, merged, run, with_restarts
-from tests.simulation.hostile import Scenario
-from tests.simulation.options import mixed_options, scenario_with
-from tests.simulation.outside import RandomModels
-from tests.tiers import sized
+from tests.support.simulation.harness import faults_of, logged, merged, run, with_restarts
+from tests.support.simulation.hostile import Scenario
+from tests.support.simulation.options import mixed_options, scenario_with
+from tests.support.simulation.outside import RandomModels
+from tests.support.tiers import sized
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("at", ["open", "close"])]
 

@@ -6,16 +6,16 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
-from tests.simulation.checker import violations
-from tests.simulation.harness import run
-from tests.simulation.hostile import START, Row, Run, Scenario, frame_of
+from tests.support.pinned import pinned
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import run
+from tests.support.simulation.hostile import START, Row, Run, Scenario, frame_of
 
 X = "X/USD@x"
 LARGE = 1e6

@@ -20,14 +20,14 @@ from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, Tra
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.streams.desk.bookhost import BookHost
-from tests.simulation.harness import (
+from tests.support.simulation.harness import (
     faults_of,
     run,
     with_changes,
 )
-from tests.simulation.hostile import scenario_of
-from tests.simulation.options import scenario_with
-from tests.tiers import sampled
+from tests.support.simulation.hostile import scenario_of
+from tests.support.simulation.options import scenario_with
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
@@ -89,7 +89,7 @@ def decided(seed: int, order: str, monkeypatch: pytest.MonkeyPatch) -> list[list
         Random(f"{order}{len(instruments)}").shuffle(instruments)
         return msgspec.structs.replace(book, instruments=tuple(instruments))
 
-    monkeypatch.setattr("tests.simulation.live.edited", moved)
+    monkeypatch.setattr("tests.support.simulation.live.edited", moved)
     scenario = scenario_with(seed, "changes")
     wide: dict[str, Any] = {"max_exposure_pct": 1e6, "max_orders_per_day": None, "confirm_above_notional": None}
     book = msgspec.structs.replace(

@@ -15,8 +15,8 @@ from quorum.schemas.events.control import BacklogFound, BookPaused, BookResumed,
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderCanceled, OrderFilled, OrderRequested, Side
 from quorum.schemas.events.verdicts import QuestionAsked
-from tests.agents.builders import BTC, ETH, at, bar, make_book, make_input
-from tests.simulation.checker import violations
+from tests.support.agents.builders import BTC, ETH, at, bar, make_book, make_input
+from tests.support.simulation.checker import violations
 
 LATENCY_MS = 1000
 LATER = LATENCY_MS / 60_000

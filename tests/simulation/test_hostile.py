@@ -23,16 +23,16 @@ from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.decisions import Breaker, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.trades import TradesRecalled
-from tests.agents.scenarios.test_breaker_table import CASES
-from tests.agents.scene import all_of, journaled, kinds, tick_of
-from tests.architecture.tree import ROOT
-from tests.simulation.breakers import with_breakers
-from tests.simulation.harness import faults_of, logged, merged, run, run_of, with_restarts
-from tests.simulation.hostile import Run
-from tests.simulation.live import LiveHost
-from tests.simulation.options import OPTIONS, is_live, is_possible, mixed_options, scenario_with
-from tests.simulation.outside import Candidates
-from tests.tiers import sized
+from tests.support.agents.breakers import CASES
+from tests.support.agents.scene import all_of, journaled, kinds, tick_of
+from tests.support.architecture.tree import ROOT
+from tests.support.simulation.breakers import with_breakers
+from tests.support.simulation.harness import faults_of, logged, merged, run, run_of, with_restarts
+from tests.support.simulation.hostile import Run
+from tests.support.simulation.live import LiveHost
+from tests.support.simulation.options import OPTIONS, is_live, is_possible, mixed_options, scenario_with
+from tests.support.simulation.outside import Candidates
+from tests.support.tiers import sized
 
 slow = pytest.mark.slow
 FOUND_FAULTS = {
@@ -182,7 +182,7 @@ def test_a_clock_tick_that_is_not_due_orders_nothing(seed: int) -> None:
 HASHED = """
 from hashlib import sha256
 from quorum.schemas.codec import encode_lines
-from tests.simulation.harness import run_of
+from tests.support.simulation.harness import run_of
 for seed in 0, 10:
     print(sha256(encode_lines(run_of(seed, "texts exits breakers checks changes").events)).hexdigest())
 """

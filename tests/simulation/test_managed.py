@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.scene import all_of
-from tests.simulation.checker import violations
-from tests.simulation.harness import run, with_restarts
-from tests.simulation.hostile import Run
-from tests.simulation.options import scenario_with
+from tests.support.agents.scene import all_of
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import run, with_restarts
+from tests.support.simulation.hostile import Run
+from tests.support.simulation.options import scenario_with
 
 pytestmark = pytest.mark.slow
 

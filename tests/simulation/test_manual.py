@@ -8,10 +8,10 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import TradeConfirmed, TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from tests.agents.scene import all_of
-from tests.simulation.checker import violations
-from tests.simulation.harness import run_of
-from tests.simulation.hostile import Run
+from tests.support.agents.scene import all_of
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import run_of
+from tests.support.simulation.hostile import Run
 
 pytestmark = pytest.mark.slow
 

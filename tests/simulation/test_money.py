@@ -11,14 +11,14 @@ from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.streams.paper.account import Offsets, Order, PaperBook
-from tests.reports.timeline.truth import assert_equal
-from tests.simulation import harness
-from tests.simulation.accounts import MARKET
-from tests.simulation.checker import violations
-from tests.simulation.harness import INPUTS, run, run_of
-from tests.simulation.options import scenario_with
-from tests.streams.papers import LiveOrder, progress_of
-from tests.tiers import sampled
+from tests.support.reports.timeline.truth import assert_equal
+from tests.support.simulation import harness
+from tests.support.simulation.accounts import MARKET
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import INPUTS, run, run_of
+from tests.support.simulation.options import scenario_with
+from tests.support.streams.papers import LiveOrder, progress_of
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 

@@ -15,8 +15,8 @@ from quorum.agents.desk import Desk
 from quorum.agents.state.trading import Trigger
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group
-from tests.simulation.checker import violations
-from tests.simulation.harness import check_seed, run_of
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import check_seed, run_of
 
 pytestmark = pytest.mark.slow
 

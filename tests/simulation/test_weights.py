@@ -12,12 +12,12 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
-from tests.agents.scene import all_of
-from tests.simulation.checker import violations
-from tests.simulation.harness import run
-from tests.simulation.hostile import Run, frame_of, rows_of, scenario_of
-from tests.simulation.portfolios import with_portfolio
-from tests.tiers import sampled
+from tests.support.agents.scene import all_of
+from tests.support.simulation.checker import violations
+from tests.support.simulation.harness import run
+from tests.support.simulation.hostile import Run, frame_of, rows_of, scenario_of
+from tests.support.simulation.portfolios import with_portfolio
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from quorum import portfolios as p
 from quorum.agents.desk import Desk
 from quorum.schemas.book.code import Code
 from quorum.strategies.host.host import Host
-from tests.strategies.rules import rule_book
+from tests.support.strategies.rules import rule_book
 
 RETURNS = np.random.default_rng(1).normal(size=(6, 6)) @ np.random.default_rng(2).normal(size=(6, 40))
 WINDOWS = dict(zip("ABCDEF", RETURNS.tolist(), strict=True))

@@ -18,7 +18,7 @@ from quorum.indicators import across, close
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.playback import Playback
-from tests.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade
+from tests.support.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade
 
 
 def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> list[tuple[float, ...]]:

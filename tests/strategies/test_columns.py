@@ -22,14 +22,14 @@ from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.book.files import load_book
 from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.loading import code_of
-from tests.agents.scene import all_of
-from tests.cli.commands import EXAMPLES, quorum
-from tests.core.runs import Replayed, at, daily_book, days, event, quote, replayed
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.simulation.hostile import frame_of
-from tests.strategies.live import LiveBook
-from tests.strategies.models import first_rows, write_model
+from tests.support.agents.scene import all_of
+from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.core.runs import Replayed, at, daily_book, days, event, quote, replayed
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.simulation.hostile import frame_of
+from tests.support.strategies.live import LiveBook
+from tests.support.strategies.models import first_rows, write_model
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 WALKS = (100 + np.random.default_rng(1).normal(size=(2, 60)).cumsum(axis=1)).round(2).tolist()

@@ -19,11 +19,11 @@ from quorum.schemas.events.weights import WeightsWanted
 from quorum.strategies.host.inputs import Parameters, SavedInputs
 from quorum.strategies.host.loading import code_of
 from quorum.strategies.host.playback import Playback
-from tests.agents.scene import all_of
-from tests.core.runs import daily_book, days, event, replayed
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.simulation.hostile import frame_of
+from tests.support.agents.scene import all_of
+from tests.support.core.runs import daily_book, days, event, replayed
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.simulation.hostile import frame_of
 
 A = "A/USD@x"
 B = "B/USD@x"

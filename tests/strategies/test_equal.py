@@ -13,9 +13,9 @@ from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.errors import DivergedError
-from tests.replay.market import Market, book_of, engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.rules import EVERYTHING, rule_file
+from tests.support.replay.market import Market, book_of, engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.rules import EVERYTHING, rule_file
 
 MODES = ("advisory", "consensus", "override")
 

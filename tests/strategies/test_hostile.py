@@ -12,9 +12,9 @@ import pytest
 from quorum.replay import rule_check
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
-from tests.replay.market import IDS, Market, engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.rules import STATE, rule_book, rule_file
+from tests.support.replay.market import IDS, Market, engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.rules import STATE, rule_book, rule_file
 
 IN_THE_RULE = {
     "ModuleNotFoundError": ["import nompy"],

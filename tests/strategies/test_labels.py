@@ -16,7 +16,7 @@ from quorum.api.chart.labels import label_of
 from quorum.display.formats import MINUS, TIMES, short_labels
 from quorum.replay.difference.changes import PARAMETER, changeable
 from quorum.strategies.library import library
-from tests.agents.builders import make_book
+from tests.support.agents.builders import make_book
 
 BOOK = make_book(models=0)
 

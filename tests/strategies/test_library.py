@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 import pytest
 
-from benchmarks.pictures import drawn
 from quorum import indicators as ta
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.desk import Desk
@@ -24,11 +23,11 @@ from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in
 from quorum.strategies.host.playback import Playback
 from quorum.strategies.library import library
-from tests.agents.builders import BTC, bar
-from tests.agents.indicators.charts import chart
-from tests.replay.market import IDS, Market, engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.rules import rule_book
+from tests.support.agents.builders import BTC, bar
+from tests.support.agents.indicators.charts import chart
+from tests.support.replay.market import IDS, Market, engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.rules import rule_book
 
 DOCS = (Path(__file__).parents[2] / "docs/reference/indicators.md").read_text("utf-8")
 DEFINED = {name: each for name in ta.__all__ if isinstance(each := getattr(ta, name), Definition)}
@@ -84,12 +83,6 @@ def test_the_examples_in_the_docs_load() -> None:
     assert sources
     for code in (Code.of("mine.py", source) for source in sources):
         assert Host(Desk(rule_book(code, IDS))).strategy
-
-
-@pytest.mark.slow
-def test_the_pictures_show_what_the_indicators_compute() -> None:
-    stale = [path.name for path, svg in drawn().items() if path.read_text("utf-8") != svg]
-    assert stale == [], "run python -m benchmarks.pictures"
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

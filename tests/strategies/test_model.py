@@ -21,10 +21,10 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.book.files import load_book
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.host import Host
-from tests.cli.commands import quorum, refusal
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.models import BTC, ETH, first_rows, write_model
+from tests.support.cli.commands import quorum, refusal
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.models import BTC, ETH, first_rows, write_model
 
 END = "2024-01-01T08:00"
 SAME_RULE = """\

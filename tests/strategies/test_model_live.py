@@ -29,11 +29,11 @@ from quorum.strategies.host.errors import for_topic
 from quorum.strategies.host.host import Host
 from quorum.streams.journal.intake import _check_settings
 from quorum.streams.ops.changes import change_request
-from tests.agents.answers import filled
-from tests.agents.scene import Scene, all_of, kinds
-from tests.cli.commands import EXAMPLES
-from tests.strategies.live import LiveBook
-from tests.strategies.models import first_rows, write_model
+from tests.support.agents.answers import filled
+from tests.support.agents.scene import Scene, all_of, kinds
+from tests.support.cli.commands import EXAMPLES
+from tests.support.strategies.live import LiveBook
+from tests.support.strategies.models import first_rows, write_model
 
 ORDER, ALERT = "OrderRequested", "AlertRaised"
 

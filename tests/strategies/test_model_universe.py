@@ -17,11 +17,11 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import load_book
 from quorum.strategies.host.host import Host
-from tests.agents.builders import at, bar
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.live import LiveBook
-from tests.strategies.models import write_model
+from tests.support.agents.builders import at, bar
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.live import LiveBook
+from tests.support.strategies.models import write_model
 
 NAMES = "A/USD@x", "B/USD@x", "C/USD@x"
 BARS, BAR_MIN = 40, 5

@@ -23,14 +23,13 @@ from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderR
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.host import Host
-from tests.agents.builders import BTC, at, bar, kill, pause, resume, rules
-from tests.agents.scene import all_of, only
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.rules import rule_book, rule_file
-from tests.tiers import sampled
+from tests.support.agents.builders import BTC, at, bar, kill, pause, resume, rules
+from tests.support.agents.scene import all_of, only
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.rules import FREE, rule_book, rule_file
+from tests.support.tiers import sampled
 
-FREE = {"slippage_bps": 0, "taker_bps": 0, "maker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": 0}
 GRID = """
     step = round(held.fraction * 4)
     return [Want(i / 4, limit=100 - 5 * i) for i in range(5) if i != step]

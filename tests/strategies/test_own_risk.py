@@ -20,15 +20,15 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import load_book
 from quorum.strategies.host.host import Host
 from quorum.streams.alerts.events import kind_of
-from tests.agents.answers import filled, wants
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules, target_book
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import orders_in, rejection_of, set_position
-from tests.replay import archives
-from tests.replay.market import Market, book_of, engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.live import LiveBook
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import filled, wants
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules, target_book
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import orders_in, rejection_of, set_position
+from tests.support.replay import archives
+from tests.support.replay.market import Market, book_of, engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.live import LiveBook
+from tests.support.strategies.rules import rule_book, rule_file
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides/strategies.md").read_text(encoding="utf-8")
 EXAMPLES = Code.of("limits.py", re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)[-1])

@@ -25,14 +25,14 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.host.host import Host
 from quorum.strategies.runtime import UntrustedError, live
-from tests.agents.answers import canceled, filled, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import fill_all, orders_in, targets
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.live import LiveBook
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import canceled, filled, vote
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import fill_all, orders_in, targets
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.live import LiveBook
+from tests.support.strategies.rules import rule_book, rule_file
 
 BY_PRICE = "return LONG if bar.close > 100 else SHORT if bar.close < 100 else FLAT"
 

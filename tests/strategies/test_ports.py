@@ -11,18 +11,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.ports import DAY, PORTS, Fill, differences, merged
 from quorum.agents.common.frame import Frame
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.strategies.library import library
-from tests.agents.builders import BTC, bar
-from tests.agents.scene import all_of
-from tests.replay.market import engine_of
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.rules import rule_book
-from tests.strategies.test_orders_of_rules import FREE
+from tests.support.agents.builders import BTC, bar
+from tests.support.agents.scene import all_of
+from tests.support.replay.market import engine_of
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.ports import DAY, PORTS, Fill, differences, merged
+from tests.support.strategies.rules import FREE, rule_book
 
 MONDAY = 1_704_067_200
 CALM = [100] * 110

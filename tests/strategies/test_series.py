@@ -24,14 +24,14 @@ from quorum.storage.book.files import build_book, read_settings
 from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.host import Host
 from quorum.strategies.library import library
-from tests.agents.builders import BTC, make_book
-from tests.agents.scene import Scene, all_of
-from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.embedded.rig import running
-from tests.replay.market import IDS, Market
-from tests.replay.memorylog import MemoryLog
-from tests.strategies.live import LiveBook
+from tests.support.agents.builders import BTC, make_book
+from tests.support.agents.scene import Scene, all_of
+from tests.support.cli.commands import quorum
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.embedded.rig import running
+from tests.support.replay.market import IDS, Market
+from tests.support.replay.memorylog import MemoryLog
+from tests.support.strategies.live import LiveBook
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 HEAD = "from quorum import rule\nfrom quorum.indicators import across, series, sma\n"

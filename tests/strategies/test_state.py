@@ -12,12 +12,12 @@ import quorum
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.storage.warm_up_bars import histories
-from tests.agents.builders import BTC, ETH, bar
-from tests.agents.scene import Scene
-from tests.cli.commands import EXAMPLES
-from tests.strategies import models
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.builders import BTC, ETH, bar
+from tests.support.agents.scene import Scene
+from tests.support.cli.commands import EXAMPLES
+from tests.support.strategies import models
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book, rule_file
 
 Printed = pytest.CaptureFixture[str]
 FITTED = """

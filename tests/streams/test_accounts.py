@@ -17,9 +17,9 @@ from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, Ver
 from quorum.streams.models.answer_cache import Recall, repeated
 from quorum.streams.models.budgets import Account
 from quorum.streams.monitoring import metrics
-from tests.integration.model_clients import COST, WORST, paid_book
-from tests.replay.test_gateway import request, verdict
-from tests.schemas.samples import full
+from tests.support.integration.model_clients import COST, WORST, paid_book
+from tests.support.replay.gateway import request, verdict
+from tests.support.schemas.samples import full
 
 T0 = 1_700_000_000 * NS_PER_S
 

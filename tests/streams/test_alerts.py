@@ -53,8 +53,8 @@ from quorum.streams.alerts.worker import Alerter, LakeLag
 from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.budgets import alert_of
-from tests.agents.builders import make_book
-from tests.schemas.samples import full, sparse
+from tests.support.agents.builders import make_book
+from tests.support.schemas.samples import full, sparse
 
 T0 = 1_700_000_000 * NS_PER_S
 """Tuesday, 22:13 UTC."""

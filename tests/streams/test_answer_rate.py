@@ -12,7 +12,7 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.journal.intake import TARGETS_AT_ONCE, Intake
 from quorum.streams.raw_records import Record
-from tests.agents.builders import at, bar, make_book
+from tests.support.agents.builders import at, bar, make_book
 
 
 @pytest.mark.parametrize(("answers_per_bar", "refused"), [(1, 0), (2, 101)])

@@ -25,9 +25,9 @@ from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import pack, unpack
 from quorum.streams.kafka_log import KafkaLog
-from tests.agents.builders import make_input
-from tests.schemas.samples import full
-from tests.streams.papers import replayed
+from tests.support.agents.builders import make_input
+from tests.support.schemas.samples import full
+from tests.support.streams.papers import replayed
 
 HISTORY = replayed(3, 150)
 JOURNAL = [decode_own(encode(entry)) for entry in HISTORY.journal]

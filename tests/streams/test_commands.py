@@ -15,7 +15,7 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.changes import start_of
 from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.commands import command
-from tests.agents.builders import make_book, make_input
+from tests.support.agents.builders import make_book, make_input
 
 KILL = make_input(KillSwitchPulled, 1, "book", operator="ann", reason="test")
 

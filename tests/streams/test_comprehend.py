@@ -18,7 +18,7 @@ from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW, OPEN_NS
 from quorum.streams.monitoring import metrics
 from quorum.streams.processing.comprehend import DailySpending, Measurer
 from quorum.streams.processing.windows import sentiment_windows
-from tests.connectors.processed.trades import AT
+from tests.support.connectors.processed.trades import AT
 
 HOUR_NS = 3_600_000_000_000
 UNIT = Decimal("0.0001")

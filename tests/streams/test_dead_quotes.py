@@ -8,7 +8,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.streams.desk.progress import processed
 from quorum.streams.paper.account import PaperBook
-from tests.replay.venue import Row, bar, book_of, frame_of, order, quote, sent, trade
+from tests.support.replay.venue import Row, bar, book_of, frame_of, order, quote, sent, trade
 
 
 def fill_prices(before: list[Row], request: OrderRequested, after: list[Row]) -> list[float]:

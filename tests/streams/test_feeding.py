@@ -21,8 +21,8 @@ from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.processing.book_feeds import alerts_of
 from quorum.streams.processing.feed_host import FeedAlert, FeedHost, HostSink
-from tests.agents.builders import make_book
-from tests.patience import is_reached
+from tests.support.agents.builders import make_book
+from tests.support.patience import is_reached
 
 T0 = 1_704_189_600 * NS_PER_S
 KEY = "BTC/USD@test"

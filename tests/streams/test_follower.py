@@ -18,12 +18,12 @@ from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyF
 from quorum.schemas.topics import EXTERNAL_TARGETS, TARGETS
 from quorum.streams.journal.intake import TARGETS_AT_ONCE, Intake
 from quorum.streams.raw_records import Record
-from tests.agents.answers import filled
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, resume, target_book
-from tests.agents.scene import all_of, only
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book, rule_file
-from tests.streams.live_book import LiveBook
+from tests.support.agents.answers import filled
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, resume, target_book
+from tests.support.agents.scene import all_of, only
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book, rule_file
+from tests.support.streams.live_book import LiveBook
 
 ABOVE_100 = rule_file("return 1.0 if bar.close > 100 else 0.0")
 

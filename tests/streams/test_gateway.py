@@ -30,8 +30,8 @@ from quorum.streams.models.answering import Answering
 from quorum.streams.models.concurrent_calls import Asking
 from quorum.streams.models.gateway import OffsetTracker
 from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
-from tests.patience import PATIENCE_S
-from tests.replay.test_gateway import book, request
+from tests.support.patience import PATIENCE_S
+from tests.support.replay.gateway import book, request
 
 ROOT = Path(__file__).parents[2]
 HOLD = Opinion(action="HOLD", confidence=0.5, reasoning="Wait.")

@@ -13,7 +13,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import HEALTHY_S, TROUBLED_S, Health
 from quorum.streams.monitoring.pages import LOCAL, NAMES_ENV, serve
-from tests.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 
 @pytest.fixture

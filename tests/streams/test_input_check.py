@@ -23,11 +23,11 @@ from quorum.streams.journal.deletions import deletion_alert
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.ops.changes import change_request
 from quorum.streams.raw_records import Record, refusal
-from tests.cli.commands import quorum
-from tests.connectors.lake.lakes import fill as fill_lake
-from tests.embedded.rig import BOOK, Rig, running
-from tests.schemas.samples import sparse
-from tests.streams.test_lake_sessions import (
+from tests.support.cli.commands import quorum
+from tests.support.connectors.lake.lakes import fill as fill_lake
+from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.schemas.samples import sparse
+from tests.support.streams.lake_sessions import (
     NAME,
     Topics,
     cluster_lake,

@@ -17,10 +17,10 @@ from quorum.streams.journal import inputs, sharing
 from quorum.streams.journal.intake import head_of
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.kafka.settings import Kafka
-from tests.system.kafka.broker import Broker, Partition
-from tests.system.kernel import START, Kernel
-from tests.system.seams import simulated
-from tests.system.threads import Thread
+from tests.support.system.kafka.broker import Broker, Partition
+from tests.support.system.kernel import START, Kernel
+from tests.support.system.seams import simulated
+from tests.support.system.threads import Thread
 
 TICKS = msgspec.structs.replace(TOPICS[0], partitions=2)
 TOPICS_READ = (TICKS,)

@@ -23,9 +23,9 @@ from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
 from quorum.streams.journal.intake import STALE_NS, Intake, alert_about, head_of, identity_of
 from quorum.streams.raw_records import Record
-from tests.agents.builders import bar
-from tests.schemas.samples import sparse
-from tests.streams.accounts import REAL_BOOK, with_account
+from tests.support.agents.builders import bar
+from tests.support.schemas.samples import sparse
+from tests.support.streams.accounts import REAL_BOOK, with_account
 
 NOW = 1_700_000_000 * NS_PER_S
 

@@ -12,7 +12,7 @@ from quorum.streams.desk.worker import _joined
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
-from tests.schemas.samples import sparse
+from tests.support.schemas.samples import sparse
 
 BOOK, NEIGHBOR, *_ = (name for name in map("b{}".format, range(99)) if partition_of(name) == 0)
 

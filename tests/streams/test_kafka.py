@@ -21,7 +21,7 @@ from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from, partition_of
-from tests.cli.commands import quorum
+from tests.support.cli.commands import quorum
 
 SECRET = "hunter2-Zq9"
 MANUAL = (Path(__file__).parents[2] / "docs" / "reference/kafka.md").read_text("utf-8")

@@ -22,8 +22,8 @@ from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka import tokens
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
 from quorum.streams.kafka.tokens import Token, Tokens, new_client, oauth_token
-from tests.patience import PATIENCE_S, wait_for
-from tests.token_server import SECRET, TokenServer, token_server
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.token_server import SECRET, TokenServer, token_server
 
 OAUTH = {"SASL_MECHANISM": "OAUTHBEARER", "USERNAME": "desk", "PASSWORD": SECRET, "OAUTH_SCOPE": "kafka"}
 

@@ -13,7 +13,6 @@ from itertools import chain, groupby, pairwise
 from pathlib import Path
 from random import Random
 from shutil import rmtree
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -21,8 +20,6 @@ from msgspec.structs import replace
 
 from quorum.api.served_books import Sources
 from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import Chain
 from quorum.connectors.files.trust import trust
 from quorum.connectors.store.protocol import FolderStore
 from quorum.display.formats import moment
@@ -31,29 +28,31 @@ from quorum.replay.code_version import this_software
 from quorum.research.run import Run
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.code import Code
-from quorum.schemas.codec import encode
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
 from quorum.streams.desk import bookhost
-from quorum.streams.embedded import archiver
-from quorum.streams.embedded.segment_writer import write_segment
 from quorum.streams.journal.deletions import deletion_halt
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
 from quorum.streams.lake.source import open_sources
-from tests.cli.commands import quorum, refusal
-from tests.connectors.lake.lakes import fill
-from tests.embedded.rig import BOOK, Rig, running
-from tests.tiers import sized
-from tests.upgrades.recordings import RECORDED, Recording
-
-Topics = dict[str, list[Any]]
-NAME = BOOK.name
+from tests.support.cli.commands import quorum, refusal
+from tests.support.connectors.lake.lakes import fill
+from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.lake_sessions import (
+    NAME,
+    Topics,
+    cluster_lake,
+    failure,
+    paper_lake,
+    partition_for,
+    record,
+    succeed,
+    topics_of,
+)
+from tests.support.tiers import sized
+from tests.support.upgrades.recordings import RECORDED, Recording
 
 
 @pytest.fixture
@@ -61,54 +60,6 @@ def rig() -> Iterator[Rig]:
     with running() as rig:
         rig.trade(70)
         yield rig
-
-
-def topics_of(rig: Rig) -> Topics:
-    found: Topics = {topic: [*rig.log.events(topic, rig.log.book)] for topic in (*FileLog.topics, "progress")}
-    for topic, name in (("control", "control"), ("paper-fills", "fills")):
-        found[topic] = [replace(entry, seq=0) for entry in found["journal"] if TOPIC_OF[type(entry)] == name]
-    return found | {"ticks": [replace(tick, book="", seq=0) for tick in rig.entries(TradeTicked)]}
-
-
-def record(topic: str, offset: int, event: Event) -> KafkaRecord:
-    headers = frame_headers(Position(seqs={event.book: event.seq}), 1) if topic == "journal" else []
-    return KafkaRecord(offset, event.observed_at // 10**6, 1, event.key.encode(), packed(headers), encode(event))
-
-
-def partition_for(topic: str) -> int:
-    return partition_of(NAME) if topic in {"journal", *BY_BOOK} else 0
-
-
-def cluster_lake(folder: Path, topics: Topics) -> Path:
-    """Archive each topic in up to three segments, as if it were on Kafka."""
-    for topic, events in topics.items():
-        archived = Chain(FolderStore(folder), topic, partition_for(topic))
-        for lo, hi in pairwise(sorted({len(events) * n // 3 for n in range(4)})):
-            archived.commit(lo, hi, [record(topic, n, events[n]) for n in range(lo, hi)])
-    return folder
-
-
-def paper_lake(folder: Path, rig: Rig) -> Path:
-    small = {"RECENT_NS": NS_PER_S, "SEGMENT_BYTES": 12_000, "REMEMBERED_IDS": 5, "write_in_child": write_segment}
-    with pytest.MonkeyPatch.context() as patch:
-        for name, value in small.items():
-            patch.setattr(archiver, name, value)
-        list(archiver.Archiver(rig.log, lambda: rig.now, str(folder)).steps())
-    return folder
-
-
-def succeed(*args: str | Path) -> str:
-    result = quorum(*args)
-    assert result.code == 0, result
-    return result.out
-
-
-def failure(lake: Path) -> str:
-    result = quorum("audit", lake, "--book", NAME)
-    assert result.code, result
-    assert result.err.count("\n") == 1
-    assert "every byte equal" not in result.out
-    return result.err
 
 
 def up_to(entry: Event) -> str:

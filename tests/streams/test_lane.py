@@ -27,7 +27,7 @@ from quorum.streams.lake.segments import (
     archive,
     locate,
 )
-from tests.connectors.lake.reference import records_of
+from tests.support.connectors.lake.reference import records_of
 
 PLACE = ("ticks", 3)
 

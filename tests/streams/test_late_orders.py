@@ -9,7 +9,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRequested
 from quorum.streams.desk.progress import processed
 from quorum.streams.paper.account import PaperBook
-from tests.replay.venue import COIN, book_of, cancel, describe, frame_of, ns, order, sent, trade
+from tests.support.replay.venue import COIN, book_of, cancel, describe, frame_of, ns, order, sent, trade
 
 
 def answers_to(*sent_at: tuple[float, OrderRequested | CancelRequested]) -> list[str]:

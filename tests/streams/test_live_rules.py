@@ -13,7 +13,6 @@ from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, settings_of
-from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeApproved
@@ -24,24 +23,11 @@ from quorum.strategies.host.follower import Follower
 from quorum.streams.journal.intake import Intake, alert_about
 from quorum.streams.ops.change_preview import rule_effects
 from quorum.streams.raw_records import Record
-from tests.agents.builders import BTC, ETH, at, bar, make_book, make_input, resume
-from tests.agents.scene import all_of, only
-from tests.replay import archives
-from tests.streams.live_book import LiveBook
-
-RULE = """
-from quorum import rule
-from quorum.indicators import across, ema, rsi, sma, window
-
-@rule
-def {name}(bar, last, x={series}):
-    return {answer}
-"""
-
-
-def book_with(series: str = "sma(3)", answer: str = "1.0", name: str = "wanted", **sections: Any) -> Book:
-    code = Code.of("mine.py", RULE.format(name=name, series=series, answer=answer))
-    return make_book(models=0, strategy={"rule": code}, **sections)
+from tests.support.agents.builders import BTC, ETH, at, bar, make_input, resume
+from tests.support.agents.scene import all_of, only
+from tests.support.replay import archives
+from tests.support.streams.live_book import LiveBook
+from tests.support.streams.rule_books import book_with
 
 
 def request(book: Book) -> BookChangeRequested:

@@ -28,9 +28,9 @@ from quorum.streams.journal.intake import Intake
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.metrics import DeskMeter, SequencerMeter
 from quorum.streams.raw_records import Record
-from tests.agents.builders import BTC, ETH, T0, bar, clock, make_book
-from tests.architecture.tree import ROOT
-from tests.schemas.samples import full
+from tests.support.agents.builders import BTC, ETH, T0, bar, clock, make_book
+from tests.support.architecture.tree import ROOT
+from tests.support.schemas.samples import full
 
 
 @pytest.fixture

@@ -25,8 +25,8 @@ from quorum.streams.processing import book_feeds
 from quorum.streams.supervision import restart_on_failure, why_failed
 from quorum.testkit.venue.server import Dialect, Response, serve
 from quorum.testkit.venue.simulation import Simulation
-from tests.agents.builders import bar, make_book
-from tests.connectors.venues.rig import account_at
+from tests.support.agents.builders import bar, make_book
+from tests.support.connectors.venues.rig import account_at
 
 EXCHANGES = "binance", "okx", "bybit", "kraken", "coinbase", "alpaca"
 PAGE = b"<html>We will be back soon</html>"

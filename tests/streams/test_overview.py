@@ -30,24 +30,13 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
+from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import document
-from tests.agents.builders import BTC, T0, at
-from tests.schemas.samples import full
-
-
-def event(kind: type[Event], seq: int, /, **fields: object) -> Event:
-    """Return the sample event of a type with these changes, for the book `b`."""
-    envelope = {"id": f"{kind.__name__}-{seq}", "key": "b", "book": "b", "seq": seq, "observed_at": at(seq)}
-    return msgspec.structs.replace(full(kind), **(envelope | fields))
-
-
-def processed(seq: int) -> Event:
-    """Return the progress of a desk that has reached `seq`."""
-    return JournalProcessed(id=f"p{seq}", key="b", book="b", seq=seq, occurred_at=at(seq), observed_at=at(seq))
+from tests.support.agents.builders import BTC, T0, at
+from tests.support.streams.overview import command, event, overview, processed
 
 
 def state(overview: Overview) -> str:
@@ -55,11 +44,6 @@ def state(overview: Overview) -> str:
     view = overview.books["b"]
     overview.at_end_of_journal({"b": view.seq or 0}, view.entry_at)
     return view.state(view.entry_at)
-
-
-def command(kind: type[Event], number: int, **fields: object) -> Event:
-    """Return an operator's command as published: without a book or a journal position."""
-    return event(kind, number, book="", seq=0, **fields)
 
 
 DAY = [
@@ -86,13 +70,6 @@ DAY = [
     command(BookPaused, 3),
     event(AlertRaised, 4, id="a3", cause="KillSwitchPulled-2"),
 ]
-
-
-def overview(events: list[Event]) -> Overview:
-    created = Overview()
-    for each in events:
-        created.apply(each)
-    return created
 
 
 def test_summarizes_a_day_of_events() -> None:

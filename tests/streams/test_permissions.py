@@ -15,7 +15,7 @@ from quorum.streams.kafka import acl
 from quorum.streams.kafka.acl import compare, describe_rule, rule_of, rules, users_of
 from quorum.streams.kafka.permissions import GROUP, ROLES, TOPIC, TRANSACTION, Right, written_by
 from quorum.streams.kafka.settings import Kafka
-from tests.cli.commands import quorum, refusal
+from tests.support.cli.commands import quorum, refusal
 
 MANUAL = (Path(__file__).parents[2] / "docs" / "reference/kafka.md").read_text("utf-8")
 LIVE, REHEARSAL = Kafka(), Kafka(namespace="rehearsal.")

@@ -23,14 +23,14 @@ from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from quorum.streams.processes import Child, Job
 from quorum.streams.supervision import Threads, supervise, why_failed
-from tests.architecture.tree import ROOT
-from tests.patience import PATIENCE_S, wait_for
-from tests.streams.children import SECRET, work
+from tests.support.architecture.tree import ROOT
+from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.streams.children import SECRET, work
 
 PARENT = """
 import pathlib, sys, threading, functools
 from quorum.streams.processes import Child, Health, Job
-from tests.streams.children import work
+from tests.support.streams.children import work
 job = Job(functools.partial(work, pathlib.Path(sys.argv[1])), "w", [], False)
 Child("desk", job, Health("w")).run(threading.Event())
 """

@@ -18,8 +18,8 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import Place
 from quorum.streams.processing.windows import Mark, bar_windows
 from quorum.streams.processing.workers import PartitionState, ProcessingPart, Processor
-from tests.connectors.processed.trades import AT, trade
-from tests.streams.test_windows import KEY, PLACE, quote, tick
+from tests.support.connectors.processed.trades import AT, trade
+from tests.support.streams.windows import KEY, PLACE, quote, tick
 
 EVENTS: list[Event] = [*(tick(trade(KEY, n, n * NS_PER_MIN // 4)) for n in range(20)), quote(AT + 10**15)]
 

@@ -10,7 +10,6 @@ from aiokafka.consumer import fetcher
 from confluent_kafka import Message
 from msgspec.structs import replace
 
-from benchmarks.fuzz_wire import PACKINGS, Raw, batch_of
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import EquityMarked
@@ -20,8 +19,9 @@ from quorum.streams.kafka.faust import header_decoding
 from quorum.streams.kafka.records import LOST_HEADERS, JournalRecord, read_own
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack
-from tests.architecture.tree import packages, sources
-from tests.schemas.samples import full
+from tests.support.architecture.tree import packages, sources
+from tests.support.fuzz.wire import PACKINGS, Raw, batch_of
+from tests.support.schemas.samples import full
 
 ENTRIES = [replace(full(ClockTicked), book="btc", seq=seq) for seq in (6, 7)]
 POSITION = Position({"btc": 7}, {"ticks": {"0": 12}})

@@ -26,7 +26,7 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.raw_records import Record
-from tests.agents.builders import BTC, make_book
+from tests.support.agents.builders import BTC, make_book
 
 START = 1_700_000_000 * NS_PER_S
 HOUR_S = 3_600

@@ -30,10 +30,10 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.journal.intake import head_of
 from quorum.streams.kafka.records import read_own
 from quorum.streams.raw_records import Record, refusal
-from tests.cli.commands import quorum
-from tests.connectors.processed.lakes import WRITTEN_MS, write_lake
-from tests.schemas.samples import full
-from tests.serializers import by_faust, faust_record, framed
+from tests.support.cli.commands import quorum
+from tests.support.connectors.processed.lakes import WRITTEN_MS, write_lake
+from tests.support.schemas.samples import full
+from tests.support.serializers import by_faust, faust_record, framed
 
 Serializer = Callable[[Event], bytes]
 TRADE, NEWS = (replace(full(kind), book="", seq=0, cause="") for kind in (TradeTicked, NewsPublished))

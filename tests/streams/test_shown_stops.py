@@ -23,8 +23,8 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import status_of, stops_of
-from tests.agents.builders import BTC, at, make_book
-from tests.streams.test_overview import event, overview, processed
+from tests.support.agents.builders import BTC, at, make_book
+from tests.support.streams.overview import event, overview, processed
 
 ENTRY = OrderRequested(
     id="entry",

@@ -10,8 +10,8 @@ import pytest
 
 from quorum.runtime.crashes import CRASHED
 from quorum.streams.shutdown import SIGNALS, stop_on_signal
-from tests.architecture.tree import ROOT
-from tests.patience import PATIENCE_S
+from tests.support.architecture.tree import ROOT
+from tests.support.patience import PATIENCE_S
 
 STUBBORN = """
 import signal, threading

@@ -20,7 +20,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.live import Worker
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.patience import PATIENCE_S, wait_for
 
 COMMAND = """
 import sys, threading

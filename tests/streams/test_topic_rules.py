@@ -12,8 +12,8 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
 from quorum.streams.kafka.topic_rules import planned, unsafe_settings
-from tests.cli.commands import quorum
-from tests.schemas.samples import sparse
+from tests.support.cli.commands import quorum
+from tests.support.schemas.samples import sparse
 
 WEEK = "604800000"
 

@@ -34,12 +34,12 @@ from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles
-from tests.agents.builders import bar, make_book, minutes_of
-from tests.agents.scene import all_of, only
-from tests.connectors.venues.rig import Clock
-from tests.contracts.feeds import Listener
-from tests.streams.live_book import LiveBook
-from tests.streams.test_live_rules import book_with
+from tests.support.agents.builders import bar, make_book, minutes_of
+from tests.support.agents.scene import all_of, only
+from tests.support.connectors.venues.rig import Clock
+from tests.support.contracts.feeds import Listener
+from tests.support.streams.live_book import LiveBook
+from tests.support.streams.rule_books import book_with
 
 LIMITS = {"max_order_notional": 1, "max_position_notional": 1, "max_orders_per_day": 1, "max_daily_loss": 1}
 

@@ -23,11 +23,11 @@ from quorum.streams.embedded.executor import VenueExecutor
 from quorum.streams.executor import live_executor
 from quorum.streams.ops import commands
 from quorum.streams.ops.overview import Overview
-from tests.agents.builders import BTC, at, make_book
-from tests.executor.test_duties import Case
-from tests.executor.test_without_log import cut_off
-from tests.schemas.samples import full
-from tests.streams.test_overview import event, processed
+from tests.support.agents.builders import BTC, at, make_book
+from tests.support.executor.case import Case
+from tests.support.executor.without_log import cut_off
+from tests.support.schemas.samples import full
+from tests.support.streams.overview import event, processed
 
 APPROVAL = event(TradeApproved, 5, quantity=Decimal(1), request=full(TradeRequested).id)
 ORDER = event(OrderRequested, 5, role="entry", approval=APPROVAL.id, protects="")

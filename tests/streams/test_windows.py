@@ -11,38 +11,18 @@ from hypothesis import strategies as st
 from quorum.archive.lake.columns import bar_events
 from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.archive.processed.sentiment import LEXICONS
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
-from quorum.schemas.events.market import QuoteTicked, TradeTicked
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.processing.windows import Mark, Windows, bar_windows, sentiment_windows
-from tests.connectors.processed.test_bars import by_hand
-from tests.connectors.processed.trades import AT, Trade, table, trade
+from tests.support.connectors.processed.bars import by_hand
+from tests.support.connectors.processed.trades import AT, Trade, table, trade
+from tests.support.streams.windows import KEY, PLACE, quote, tick
 
-PLACE = ("ticks", 0)
-KEY = "BTC/USDT@binance"
 STREAMS = st.lists(
     st.tuples(st.sampled_from([KEY, "ETH/USDT@binance"]), st.integers(1, 90), st.integers(0, 30), st.floats(1.0, 2.0)),
     max_size=80,
 )
 """Instrument, seconds since the previous trade, seconds until it was observed, price."""
-
-
-def tick(each: Trade) -> TradeTicked:
-    return TradeTicked(
-        id=market_id(each.key, "trade", each.number),
-        key=each.key,
-        occurred_at=each.occurred_at,
-        observed_at=each.observed_at,
-        price=each.price,
-        size=each.size,
-    )
-
-
-def quote(at: int) -> QuoteTicked:
-    return QuoteTicked(
-        id=market_id(KEY, "quote", at), key=KEY, occurred_at=at, observed_at=at, bid=1.0, ask=2.0, bid_size=1.0,
-        ask_size=1.0,
-    )  # fmt: skip
 
 
 def feed(windows: Windows, events: list[Event], first: int = 0) -> list[Event]:

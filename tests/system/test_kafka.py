@@ -7,14 +7,14 @@ from functools import partial
 
 import pytest
 
-from tests.contracts.kafka import CHECKS, Cluster
-from tests.system.kafka.broker import Broker
-from tests.system.kafka.consumer import Consumer
-from tests.system.kafka.producer import Producer
-from tests.system.kernel import Kernel
-from tests.system.seams import simulated
-from tests.system.workers import KAFKA
-from tests.tiers import sized
+from tests.support.contracts.kafka import CHECKS, Cluster
+from tests.support.system.kafka.broker import Broker
+from tests.support.system.kafka.consumer import Consumer
+from tests.support.system.kafka.producer import Producer
+from tests.support.system.kernel import Kernel
+from tests.support.system.seams import simulated
+from tests.support.system.workers import KAFKA
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 

@@ -23,14 +23,14 @@ from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
-from tests.system.bugs import Bug, planted
-from tests.system.kafka.broker import Broker
-from tests.system.kernel import FOREVER_S, START, Kernel, Process
-from tests.system.plan import BTC, STOCK, plan_of
-from tests.system.run import Simulation
-from tests.system.seams import simulated
-from tests.system.threads import Event
-from tests.system.workers import KAFKA
+from tests.support.system.bugs import Bug, planted
+from tests.support.system.kafka.broker import Broker
+from tests.support.system.kernel import FOREVER_S, START, Kernel, Process
+from tests.support.system.plan import BTC, STOCK, plan_of
+from tests.support.system.run import Simulation
+from tests.support.system.seams import simulated
+from tests.support.system.threads import Event
+from tests.support.system.workers import KAFKA
 
 BOOK = next(
     book for seed in count() for book in plan_of(seed).books if book.accounts and not book.asked and not book.calendars

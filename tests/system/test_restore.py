@@ -57,13 +57,13 @@ from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.paper.rebuild import REBUILT
 from quorum.streams.strategy.app import StrategyAgent
 from quorum.streams.supervision import Part, Turns, until_stopped
-from tests.executor.world import ACCOUNT
-from tests.system import threads
-from tests.system.kafka.broker import Broker, Partition, Transaction
-from tests.system.kernel import Kernel
-from tests.system.plan import BTC, plan_of
-from tests.system.seams import simulated
-from tests.system.workers import KAFKA
+from tests.support.executor.world import ACCOUNT
+from tests.support.system import threads
+from tests.support.system.kafka.broker import Broker, Partition, Transaction
+from tests.support.system.kernel import Kernel
+from tests.support.system.plan import BTC, plan_of
+from tests.support.system.seams import simulated
+from tests.support.system.workers import KAFKA
 
 PLANNED = next(
     book

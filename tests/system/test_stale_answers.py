@@ -18,11 +18,11 @@ from quorum.streams.kafka.failover import persist
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back, read_journal
 from quorum.streams.kafka.settings import partition_of
-from tests.system.kafka.broker import Broker
-from tests.system.kafka.producer import AdminClient
-from tests.system.kernel import START, Kernel
-from tests.system.seams import simulated
-from tests.system.workers import KAFKA
+from tests.support.system.kafka.broker import Broker
+from tests.support.system.kafka.producer import AdminClient
+from tests.support.system.kernel import START, Kernel
+from tests.support.system.seams import simulated
+from tests.support.system.workers import KAFKA
 
 
 @pytest.fixture

@@ -25,9 +25,9 @@ from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.dialects import Hyperliquid
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
-from tests.connectors.venues.rig import Clock, Rig, account_at
-from tests.connectors.venues.rigs import RIGS
-from tests.streams.accounts import LIMITS, REAL_BOOK
+from tests.support.connectors.venues.rig import Clock, Rig, account_at
+from tests.support.connectors.venues.rigs import RIGS
+from tests.support.streams.accounts import LIMITS, REAL_BOOK
 
 RECORDINGS = Path(__file__).with_name("recordings")
 """Put a testnet's recording here."""

@@ -15,8 +15,8 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import REQUIREMENTS, judge
 from quorum.testkit.conformance.script import play
-from tests.replay.venue import T0, frame_of, quote, send, settle
-from tests.streams.executors import (
+from tests.support.replay.venue import T0, frame_of, quote, send, settle
+from tests.support.streams.executors import (
     BOOK,
     BROKEN,
     SETTINGS,

@@ -9,7 +9,7 @@ import pytest
 
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import DIALECTS, Simulation
-from tests.architecture.tree import ROOT
+from tests.support.architecture.tree import ROOT
 
 PYTHON = ROOT / ".venv-sdks/bin/python"
 
@@ -24,6 +24,6 @@ def test_an_sdk_cancels_buys_and_is_stopped_out(name: str) -> None:
     )
     with serve(venue.answer) as url:
         arguments = name, url, venue.dialect.key, venue.dialect.secret, symbol
-        subprocess.run([PYTHON, ROOT / "tests/testkit/sdks.py", *arguments], check=True, env={})
+        subprocess.run([PYTHON, ROOT / "tests/support/testkit/sdks.py", *arguments], check=True, env={})
     assert [order.status for order in venue.engine.orders.values()] == ["canceled", "filled", "filled"]
     assert [(f.side, int(f.quantity), int(f.price)) for f in venue.engine.fills] == [("buy", 2, 500), ("sell", 2, 489)]

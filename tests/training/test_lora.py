@@ -22,9 +22,9 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictGiven
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import SESSION, CommandResult, quorum, refusal
-from tests.connectors.models.asking import question
-from tests.research.learning.examples import example
+from tests.support.cli.commands import SESSION, CommandResult, quorum, refusal
+from tests.support.connectors.models.asking import question
+from tests.support.research.learning.examples import example
 
 torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make training` builds its environment")
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.installed import User
-from tests.integration.conftest import _jdk  # noqa: F401 - a fixture
-from tests.tutorials import tutorials
-from tests.tutorials.reader import is_shown
-from tests.tutorials.terminal import screen_of
+from tests.support.installed import User
+from tests.support.integration.fixtures import _jdk  # noqa: F401 - a fixture
+from tests.support.tutorials import tutorials
+from tests.support.tutorials.reader import is_shown
+from tests.support.tutorials.terminal import screen_of
 
 
 @pytest.fixture(scope="module")

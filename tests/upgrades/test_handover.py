@@ -15,7 +15,7 @@ from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.storage.rundir import RunDir
 from quorum.streams.desk.bookhost import BookHost
-from tests.upgrades.recordings import RECORDED, Recording
+from tests.support.upgrades.recordings import RECORDED, Recording
 
 
 @pytest.mark.slow

@@ -15,9 +15,9 @@ import pytest
 
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.storage.rundir import RunDir
-from tests.tiers import sampled
-from tests.upgrades.compatibility import incompatibilities
-from tests.upgrades.recordings import RECORDED, ROOT, Recording, released
+from tests.support.tiers import sampled
+from tests.support.upgrades.compatibility import incompatibilities
+from tests.support.upgrades.recordings import RECORDED, ROOT, Recording, released
 
 PLANTED = {
     "a field of the desk's state is renamed": (
@@ -47,7 +47,7 @@ PLANTED = {
 }
 CHECK = """
 import pathlib, sys
-from tests.upgrades.compatibility import Recording, incompatibilities
+from tests.support.upgrades.compatibility import Recording, incompatibilities
 for finding in incompatibilities(Recording(sys.argv[2], pathlib.Path("recording"))):
     print(finding)
     if sys.argv[1] in finding:
@@ -57,7 +57,7 @@ for finding in incompatibilities(Recording(sys.argv[2], pathlib.Path("recording"
 
 def test_every_release_in_the_changelog_has_a_recording() -> None:
     versions = released((ROOT / "CHANGELOG.md").read_text("utf-8"))
-    assert sorted(versions) == RECORDED, "record a release with `python -m tests.upgrades.record COMMIT`"
+    assert sorted(versions) == RECORDED, "record a release with `python -m tests.support.upgrades.record COMMIT`"
 
 
 def test_only_headings_with_a_version_are_releases() -> None:

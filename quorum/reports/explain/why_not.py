@@ -281,8 +281,10 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
     if held.refusal and not held.refusal.adds and _still_counts(held.refusal, grounds, retried_by):
         yield _shown_by("risk", held.refusal, "That was the latest attempt to enter.", setting_of(held.refusal.limit))
         return
-    kinds = PositionChanged, OrderRejected, *([OrderExpired] if book.execution.rests else [])
-    recent: list[PositionChanged | OrderRejected | OrderExpired] = timeline.up_to(state.seq, RECENT_ORDERS, kinds)
+    kinds: list[type[PositionChanged | OrderRejected | OrderExpired]] = [PositionChanged, OrderRejected]
+    if book.execution.rests:
+        kinds.append(OrderExpired)
+    recent = timeline.up_to(state.seq, RECENT_ORDERS, kinds)
     last = next((event for event in reversed(recent) if event.key == held.instrument), None)
     order = timeline.get(last.order, ("orders",)) if last else None
     if last is None or not isinstance(order, OrderRequested):

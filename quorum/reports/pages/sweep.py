@@ -58,7 +58,7 @@ def _setting_column(place: str, outcomes: Sequence[Outcome]) -> tuple[pa.DataTyp
         return TEXT, lambda x: str(x.setting[place])
 
 
-def sweep_charts(outcomes: Sequence[Outcome]) -> list[LineChart] | list[HeatMap]:
+def sweep_charts(outcomes: Sequence[Outcome]) -> Sequence[LineChart | HeatMap]:
     """Return the charts of a sweep's returns: lines for one varied setting, heat maps for more.
 
     With too many heat maps, each setting gets a line chart instead.

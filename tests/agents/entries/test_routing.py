@@ -15,10 +15,10 @@ from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import canceled, filled, wants
-from tests.agents.builders import bar, clock, kill, make_book, trade
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import RISING, fill_all, orders_in
+from tests.support.agents.answers import canceled, filled, wants
+from tests.support.agents.builders import bar, clock, kill, make_book, trade
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import RISING, fill_all, orders_in
 
 A, B = "BTC/USD@a", "BTC/USD@b"
 

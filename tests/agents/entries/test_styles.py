@@ -13,8 +13,8 @@ from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole
-from tests.agents.answers import canceled, expired, filled, rejected, wants
-from tests.agents.builders import (
+from tests.support.agents.answers import canceled, expired, filled, rejected, wants
+from tests.support.agents.builders import (
     BTC,
     ETH,
     at,
@@ -26,8 +26,8 @@ from tests.agents.builders import (
     target_book,
     trade,
 )
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import RISING, fill_all, orders_in, scene_of
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import RISING, fill_all, orders_in, scene_of
 
 
 def started(
@@ -75,7 +75,7 @@ def test_an_entry_that_expires_partly_filled_leaves_a_smaller_position_with_its_
     assert step(scene, 2, 101.0) == []  # it keeps its place in the queue
     answers = scene.send(filled(first["entry"], "99.99", "30", 2), expired(first["entry"], 5))
     answers += step(scene, 6) + step(scene, 7)
-    assert (orders_in(answers), cancels(answers), scene.held()) == ({}, set(), 30)
+    assert (orders_in(answers), cancels(answers), scene.held()) == ({}, set(), Decimal(30))
 
 
 def test_an_entry_that_expires_unfilled_is_sized_and_priced_again_with_the_next_bar() -> None:
@@ -83,7 +83,7 @@ def test_an_entry_that_expires_unfilled_is_sized_and_priced_again_with_the_next_
     step(scene, 5, 101.0)
     assert not orders_in(scene.send(expired(first["entry"], 5), trade(5.5, 110.0, 1)))
     second = orders_in(step(scene, 6, 125.0))["entry"]
-    assert (second.quantity, second.limit_price, second.expires_at) == (80, Decimal("124.98"), at(10))
+    assert (second.quantity, second.limit_price, second.expires_at) == (Decimal(80), Decimal("124.98"), at(10))
 
 
 def test_a_fill_reported_after_its_expiry_is_protected_and_shrinks_the_rest() -> None:

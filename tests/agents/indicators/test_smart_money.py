@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorum import indicators as ta
-from tests.agents.indicators.charts import chart, mirrored, random_chart, values
+from tests.support.agents.indicators.charts import chart, mirrored, random_chart, values
 
 SWINGS = (15, 20, 10, 15)
 """With a period of 1, a swing high of 20 and a swing low of 10."""

@@ -11,7 +11,7 @@ import pytest
 from quorum import indicators as ta
 from quorum.agents.series.score import in_words
 from quorum.schemas.zones import zone_of
-from tests.agents.indicators.charts import chart, values
+from tests.support.agents.indicators.charts import chart, values
 
 
 @pytest.mark.parametrize(

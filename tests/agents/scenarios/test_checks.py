@@ -20,45 +20,27 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import canceled, filled, rejected, wants
-from tests.agents.builders import (
+from tests.support.agents.answers import canceled, filled, rejected, wants
+from tests.support.agents.builders import (
     BTC,
     ETH,
     bar,
-    clock,
     confirm,
     make_book,
     make_input,
     pause,
     quote,
     rules,
-    target_book,
     trade,
 )
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.test_running import Stage
-from tests.agents.trading import LOOSE_LIMITS, orders_in, set_position
+from tests.support.agents.pretrade import BTC_Y, SOL, outcome, scene_with
+from tests.support.agents.running import Stage
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import orders_in, set_position
 
-SOL, BTC_Y = "SOL/USDT@x", "BTC/USDT@y"
 CROSS = {"kind": "perpetual", "leverage": 10, "maintenance_margin_pct": 2.0}
 ISOLATED = CROSS | {"margin_mode": "isolated", "leverage": 2, "maintenance_margin_pct": 20.0}
 Step = Callable[[Scene], object]
-
-
-def scene_with(risk: dict[str, Any], kind: dict[str, Any] | None = None, **sections: Any) -> Scene:
-    names = sections.pop("names", (BTC, ETH, SOL))
-    instruments = [{"id": name, **(kind or {})} for name in names]
-    scene = Scene(target_book(instruments, risk=LOOSE_LIMITS | risk, **{"venue": {"taker_bps": 0.0}} | sections))
-    scene.send(clock(0), *(bar(1, 100.0, key=name) for name in names))
-    return scene
-
-
-def outcome(answers: list[Event]) -> str:
-    """Return the approved quantity and the limits that cut it, or the reason and the limit of the rejection."""
-    for refusal in all_of(TradeRejected, answers):
-        return f"{refusal.reason}: {refusal.limit}"
-    entry = all_of(TradeApproved, answers)[-1]
-    return " ".join([str(entry.quantity), *(clamp.limit for clamp in entry.clamps)])
 
 
 def entered(target: str, quantity: str | None = "100", key: str = ETH) -> Step:

@@ -9,11 +9,10 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from quorum.agents.goals.exits import _function
 from quorum.agents.goals.moves import ANY_PRICE, NO_PRICE, Close, Move, OpenPosition, Tighten
-from quorum.schemas.base import Event
 from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.actions import ActionTaken
@@ -21,58 +20,11 @@ from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeCon
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, canceled, filled, rejected, vote
-from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import fill_all, orders_in, refuse_all
-from tests.strategies.rules import rule_file
-
-TRAIL = {"trail_atr": 5}
-RULE = rule_file("return Want(bar.volume / 100, stop=bar.low - 9)")
-"""Reads its size in percent from the volume."""
-
-
-class Position(Scene):
-    def __init__(self, exits: dict[str, Any], action: str = "BUY", fills: str | None = None, **risk: Any) -> None:
-        strategy = {"stop_atr": 5, "rule": RULE if not exits else "none"}
-        risk |= {"order_quantity": "200" if not exits else "100"}
-        super().__init__(make_book(strategy=strategy, exits=exits, risk=risk))
-        self.minute = 4
-        self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, volume=50.0) for minute in range(1, 5)))
-        orders = orders_in(self.send(vote(4, action)))
-        self.stop, self.entry = orders["stop"], orders["entry"]
-        answers = self.send(accepted(self.stop), filled(self.entry, 100, fills))
-        self.send(*map(accepted, all_of(OrderRequested, answers)))  # a nearer trail moves the stop at once
-
-    def at(self, price: float, **fields: Any) -> list[Event]:
-        self.minute += 1
-        return self.send(bar(self.minute, float(price), **fields))
-
-    def resized(self, percent: float, price: float = 100) -> list[Event]:
-        """Close a bar on which `RULE` wants this size, and keeps its stop."""
-        return self.at(price, low=99.0, volume=float(percent))
-
-    def trade_at(self, price: float, **fields: Any) -> list[str]:
-        """Close a bar, and let the venue carry out what is requested."""
-        answers = self.at(price, **fields)
-        self.send(*map(accepted, all_of(OrderRequested, answers)))
-        fill_all(self, answers, price)
-        return sent(answers)
-
-    def command(self, kind: type[Event], **fields: Any) -> list[Event]:
-        return self.send(make_input(kind, self.minute, "book", operator="ann", **fields))
-
-    def use(self, exits: ExitSettings, **others: Any) -> list[Event]:
-        return self.change(replace(self.desk.book, exits=exits, **others))
-
-    def is_quiet(self, event: Event) -> bool:
-        """Send market data, and return whether it needed no clock tick."""
-        self.send(event)
-        return self.journal[-1].id == event.id
-
-
-def sent(answers: Iterable[Event]) -> list[str]:
-    return [f"{order.purpose} {order.trigger_price or order.quantity}" for order in all_of(OrderRequested, answers)]
+from tests.support.agents.answers import accepted, canceled, filled, rejected, vote
+from tests.support.agents.builders import BTC, backlog, bar, clock, make_book, make_input
+from tests.support.agents.position import TRAIL, Position, sent
+from tests.support.agents.scene import all_of, cancels, only
+from tests.support.agents.trading import orders_in, refuse_all
 
 
 @pytest.mark.parametrize("restarts", [False, True])

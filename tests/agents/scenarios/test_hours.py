@@ -13,11 +13,11 @@ from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.zones import zone_of
-from tests.agents.answers import expired, wants
-from tests.agents.builders import BTC, at, bar, confirm, minutes_of
-from tests.agents.scenarios.test_checks import BTC_Y, outcome, scene_with
-from tests.agents.scene import only
-from tests.agents.trading import orders_in, scene_of, set_position
+from tests.support.agents.answers import expired, wants
+from tests.support.agents.builders import BTC, at, bar, confirm, minutes_of
+from tests.support.agents.pretrade import BTC_Y, outcome, scene_with
+from tests.support.agents.scene import only
+from tests.support.agents.trading import orders_in, scene_of, set_position
 
 DATES = {"holidays": ["2024-07-04"], "early_closes": {"2024-07-03": "13:00"}}
 STOCKS = {"zone": "America/New_York", "sessions": ["09:30-16:00"], **DATES}

@@ -13,12 +13,12 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, filled, wants
-from tests.agents.builders import bar, clock, make_input, minutes_of, quote, rules
-from tests.agents.scenarios.test_exits import TRAIL, Position, sent
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.test_running import WIDE, Stage
-from tests.agents.trading import orders_in, refuse_all, risk_scene, set_position
+from tests.support.agents.answers import accepted, filled, wants
+from tests.support.agents.builders import bar, clock, make_input, minutes_of, quote, rules
+from tests.support.agents.position import TRAIL, Position, sent
+from tests.support.agents.running import WIDE, Stage
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import orders_in, refuse_all, risk_scene, set_position
 
 PERPETUAL = "BTC/USDT:USDT@x"
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import cache
 from typing import Any
 
 import pytest
@@ -10,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, settings_of
+from quorum.schemas.book.book import settings_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested, TradeRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
@@ -25,44 +24,13 @@ from quorum.schemas.events.lessons import (
     TradesReviewed,
 )
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import canceled, filled, wants
-from tests.agents.builders import BTC, bar, clock, confirm, make_input, target_book
-from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.trading import FALLING, RISING, scene_of
+from tests.support.agents.answers import canceled, filled
+from tests.support.agents.builders import BTC, bar, clock, confirm, make_input
+from tests.support.agents.lessons import DAY, MORNING, book_of, month, propose, restored, round_trip
+from tests.support.agents.scene import Scene, all_of, kinds, only
+from tests.support.agents.trading import FALLING, RISING, scene_of
 
-DAY, MORNING = 1440, 8 * 60
 NOW = 30 * DAY
-LEARN = {"learn": True, "min_trades": 10, "ttl_days": 2}
-
-
-def book_of(risk: dict[str, Any] | None = None, **lessons: Any) -> Book:
-    return target_book(risk=risk or {}, lessons=LEARN | lessons)
-
-
-def propose(scene: Scene, minutes: float, target: str = "long") -> list[Event]:
-    scene.send(bar(minutes, 100.0))
-    return scene.send(wants(minutes, target))
-
-
-def round_trip(scene: Scene, minutes: float, exit_price: float) -> None:
-    scene.send(filled(only(OrderRequested, propose(scene, minutes)), 100.0))
-    scene.send(filled(only(OrderRequested, propose(scene, minutes + 1, "flat")), exit_price))
-
-
-@cache
-def month() -> bytes:
-    """Return the state after 90 trades, of which those between 08:00 and 12:00 lost."""
-    scene = Scene(book_of(every_hours=None))
-    for day in range(30):
-        for hour, exit_price in ((1, 101.0), (8 + day % 4, 99.0), (17, 100.5)):
-            round_trip(scene, day * DAY + hour * 60, exit_price)
-    return scene.snapshot()
-
-
-def restored(book: Book, snapshot: bytes) -> Scene:
-    scene = Scene(book)
-    scene.desk.restore(snapshot)
-    return scene
 
 
 def taught(**settings: Any) -> tuple[Scene, str]:

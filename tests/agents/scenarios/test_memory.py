@@ -21,10 +21,10 @@ from quorum.schemas.events.decisions import ConfirmationRequested, QuestionScree
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from quorum.schemas.events.verdicts import QuestionAsked
-from tests.agents.answers import filled, vote, wants
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, make_book, make_input, news, target_book
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import fill_all, orders_in, set_position, targets
+from tests.support.agents.answers import filled, vote, wants
+from tests.support.agents.builders import BTC, ETH, bar, clock, confirm, make_book, make_input, news, target_book
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import fill_all, orders_in, set_position, targets
 
 DAY = 1440
 WIN, LOSS, EVEN = 101.0, 99.0, 100.0

@@ -12,12 +12,12 @@ from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.decisions import Breaker, BreakerTripped, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
-from tests.agents.answers import accepted, canceled, filled, rejected, vote, wants
-from tests.agents.builders import BTC, ETH, bar, clock, make_book
-from tests.agents.scenarios.test_breaker_table import DAY, Stage
-from tests.agents.scenarios.test_exits import RULE, TRAIL, Position, sent
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import orders_in
+from tests.support.agents.answers import accepted, canceled, filled, rejected, vote, wants
+from tests.support.agents.breakers import DAY, Stage
+from tests.support.agents.builders import BTC, ETH, bar, clock, make_book
+from tests.support.agents.position import RULE, TRAIL, Position, sent
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import orders_in
 
 
 def long_at_100(rule: object = "none", **settings: Any) -> tuple[Scene, OrderRequested]:

@@ -8,11 +8,11 @@ import pytest
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeProposed
-from tests.agents.builders import clock
-from tests.agents.scenarios.test_vetoes import answer, scene_of, step
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import fill_all
-from tests.strategies.rules import rule_file
+from tests.support.agents.builders import clock
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import fill_all
+from tests.support.agents.vetoes import answer, scene_of, step
+from tests.support.strategies.rules import rule_file
 
 RULE = rule_file("return LONG if price > 100 else FLAT", "price=close")
 

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from tests.agents.answers import canceled, filled
-from tests.agents.builders import BTC, ETH, at, bar, clock
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import LOOSE_LIMITS, fill_all
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import canceled, filled
+from tests.support.agents.builders import BTC, ETH, at, bar, clock
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import LOOSE_LIMITS, fill_all
+from tests.support.strategies.rules import rule_book, rule_file
 
 GROSS: dict[str, Any] = {"max_exposure_pct": 50}
 

@@ -23,9 +23,9 @@ from quorum.schemas.events.decisions import BreakerTripped, ConsensusFailed, Con
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.rollout import CandidateScored, DemotionRequested, ModelStageChanged, PromotionRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, ETH, bar, clock, make_book, make_input
-from tests.agents.scene import all_of, only
+from tests.support.agents.answers import no_verdict, verdict
+from tests.support.agents.builders import BTC, ETH, bar, clock, make_book, make_input
+from tests.support.agents.scene import all_of, only
 
 Habit = Callable[[int], str | None]
 """A model's answer in a step, or None if it fails."""

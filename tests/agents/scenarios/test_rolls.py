@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import LIQUIDATION, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, canceled, filled, vote
-from tests.agents.builders import bar, clock, make_book, minutes_of, pause, resume
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.test_derivatives import FAR, NEAR, future
-from tests.agents.test_manual import request, unlock
-from tests.agents.trading import LOOSE_LIMITS, orders_in
+from tests.support.agents.answers import accepted, canceled, filled, vote
+from tests.support.agents.builders import bar, clock, make_book, minutes_of, pause, resume
+from tests.support.agents.derivatives import FAR, NEAR, future
+from tests.support.agents.manual import request, unlock
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import LOOSE_LIMITS, orders_in
 
 
 class Rolling(Scene):

@@ -9,11 +9,11 @@ import pytest
 from quorum.agents.common.rejections import WAITING_FOR_EXITS
 from quorum.schemas.events.decisions import BreakerReset, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import canceled, filled, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause, trade
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import LOOSE_LIMITS, fill_all, orders_in
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import canceled, filled, vote
+from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, pause, trade
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import LOOSE_LIMITS, fill_all, orders_in
+from tests.support.strategies.rules import rule_book, rule_file
 
 GROSS: dict[str, Any] = {"max_exposure_pct": 70}
 

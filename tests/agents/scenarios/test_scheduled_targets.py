@@ -14,11 +14,11 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg, Levels, Target
-from tests.agents.answers import canceled, expired, stated, wants
-from tests.agents.builders import BTC, T0, at, bar, clock, kill, make_input, pause, target_book
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.test_derivatives import FAR, NEAR, future
-from tests.agents.trading import fill_all, orders_in, set_position
+from tests.support.agents.answers import canceled, expired, stated, wants
+from tests.support.agents.builders import BTC, T0, at, bar, clock, kill, make_input, pause, target_book
+from tests.support.agents.derivatives import FAR, NEAR, future
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import fill_all, orders_in, set_position
 
 RISK = {"order_quantity": "10", "manual_trades": True, "max_price_age_s": 10**6}
 

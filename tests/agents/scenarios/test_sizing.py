@@ -12,11 +12,11 @@ from quorum.agents.state.memory import Totals
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
-from tests.agents.answers import filled, vote, wants
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, make_book, rules, target_book
-from tests.agents.invariants import step_or_vote
-from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import orders_in, set_position
+from tests.support.agents.answers import filled, vote, wants
+from tests.support.agents.builders import BTC, ETH, bar, clock, confirm, make_book, rules, target_book
+from tests.support.agents.invariants import step_or_vote
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import orders_in, set_position
 
 NOW = 1439
 """The last minute of the day."""

@@ -8,40 +8,20 @@ import msgspec
 import pytest
 
 from quorum.agents.state.voting import voting_setup
-from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.events.decisions import ConfirmationRequested, ConsensusFailed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import expired, verdict
-from tests.agents.builders import BTC, backlog, bar, clock, confirm, news
-from tests.agents.scene import Scene, all_of, only
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book, rule_file
+from tests.support.agents.answers import expired, verdict
+from tests.support.agents.builders import BTC, backlog, bar, clock, confirm, news
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.vetoes import ABOVE_100, answer, scene_of, step
+from tests.support.strategies.portfolios import portfolio_file
 
-ABOVE_100 = rule_file("return LONG if bar.close > 100 else FLAT")
 GOOD_NEWS = "Bitcoin surges to a record as regulators approve a great new fund"
 EITHER_VOTE = pytest.mark.parametrize(("action", "count"), [("BUY", 1), ("SELL", 0)])
-
-
-def scene_of(code: Code = ABOVE_100, models: int = 1, **sections: Any) -> Scene:
-    """Return a book that asks one model every five minutes, and waits for it."""
-    settings = {"strategy": {"mode": "advisory"}, "analysts": {"every_min": 5, "deadline_s": 6}}
-    scene = Scene(rule_book(code, models=models, **settings | sections))
-    scene.send(clock(0))
-    return scene
-
-
-def step(scene: Scene, minute: float, close: float = 100.1) -> list[Event]:
-    scene.restart()
-    return scene.send(bar(minute, close), clock(minute))
-
-
-def answer(scene: Scene, asked: list[Event], action: str, minute: float) -> list[Event]:
-    scene.restart()
-    return scene.send(verdict(only(VerdictRequested, asked), action, minute), clock(minute), clock(minute + 0.02))
 
 
 def entries(scene: Scene) -> int:

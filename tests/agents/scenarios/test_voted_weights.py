@@ -9,22 +9,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from benchmarks.pinned import pinned
 from quorum.agents.consensus.weights import agreed, feasible
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConsensusFailed, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import no_verdict, rejected, verdict
-from tests.agents.builders import BTC, ETH, clock, kill, news, pause, resume
-from tests.agents.scenarios.test_weights import orders, step
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import fill_all
+from tests.support.agents.answers import no_verdict, rejected, verdict
+from tests.support.agents.builders import BTC, ETH, clock, kill, news, pause, resume
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import fill_all
+from tests.support.agents.voted_weights import book_of
+from tests.support.agents.weights import orders, step
 
 Weights = dict[str, float]
 UNIVERSE, ROUNDING = {"x": True, "y": True, "z": False}, 1e-12
@@ -57,22 +55,6 @@ def test_a_majority_gets_exactly_what_it_agrees_on(held: Weights, honest: Weight
 def test_three_majorities_do_not_add_up_to_leverage() -> None:
     answers = [dict.fromkeys(pair, 0.5) for pair in ("xy", "yz", "zx")]
     assert agreed(dict.fromkeys("xyz", 0.0), answers, 2) == pytest.approx(dict.fromkeys("xyz", 1 / 3))
-
-
-def book_of(**sections: Any) -> Book:
-    return parse_book(
-        pinned(
-            {
-                "name": "book",
-                "instruments": [{"id": name, "lot_size": "1", "shortable": False} for name in (ETH, BTC)],
-                "strategy": {"rule": "portfolio_vote", "bias_ttl_min": 2},
-                "models": {name: {"kind": "trend"} for name in "abc"},
-                "analysts": {"models": list("abc"), "every_min": 1},
-                "risk": {"max_position_pct": 100, "max_exposure_pct": 100},
-                **sections,
-            }
-        )
-    )
 
 
 def scene_of(**sections: Any) -> Scene:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
@@ -10,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.running import locked_in
-from quorum.schemas.base import Event, base_of
+from quorum.schemas.base import Event
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.actions import ActionTaken
@@ -19,14 +18,28 @@ from quorum.schemas.events.execution import NO_ROOM, OrderRequested, PositionAdj
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.strategies.host.errors import described
-from tests.agents.answers import canceled, expired, filled, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, decline, kill, make_input, pause, resume, rules
-from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.test_manual import request, unlock
-from tests.agents.trading import fill_all, refuse_all
-from tests.strategies.portfolios import portfolio_file
-from tests.strategies.rules import rule_book
-from tests.streams.accounts import with_account
+from tests.support.agents.answers import canceled, expired, filled, vote
+from tests.support.agents.builders import (
+    BTC,
+    ETH,
+    at,
+    bar,
+    clock,
+    confirm,
+    decline,
+    kill,
+    make_input,
+    pause,
+    resume,
+    rules,
+)
+from tests.support.agents.manual import request, unlock
+from tests.support.agents.scene import Scene, all_of, cancels, only
+from tests.support.agents.trading import fill_all, refuse_all
+from tests.support.agents.weights import orders, step
+from tests.support.strategies.portfolios import portfolio_file
+from tests.support.strategies.rules import rule_book
+from tests.support.streams.accounts import with_account
 
 FIXED, MONTHLY = 'return {"BTC": 0.6, "ETH": 0.4}', 'every="month"'
 BOUGHT = ["buy 600 BTC", "buy 400 ETH"]
@@ -41,20 +54,10 @@ def scene_of(body: str | Code = FIXED, inputs: str = "", terms: str = MONTHLY, *
     return scene
 
 
-def step(scene: Scene, minute: float, btc: float = 100.0, eth: float = 100.0) -> list[Event]:
-    """Restart the desk, and close a bar of both instruments."""
-    scene.restart()
-    return scene.moment(bar(minute, eth, key=ETH), bar(minute, btc), clock(minute))
-
-
 def settle(scene: Scene, answers: list[Event], price: float = 100.0) -> None:
     """Fill the requested orders, and those that follow from the fills."""
     while answers:
         answers = fill_all(scene, answers, price)
-
-
-def orders(events: Iterable[Event]) -> list[str]:
-    return [f"{each.side} {each.quantity} {base_of(each.key)}" for each in all_of(OrderRequested, events)]
 
 
 def test_prices_alone_cause_no_trade() -> None:

@@ -25,7 +25,7 @@ from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
-from tests.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 

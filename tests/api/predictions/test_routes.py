@@ -20,8 +20,8 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.storage.rundir import RunDir
-from tests.api.serving import Server, serving
-from tests.patience import PATIENCE_S
+from tests.support.api.serving import Server, serving
+from tests.support.patience import PATIENCE_S
 
 API = "/api/v1/predictions"
 BTC = "BTC/USD@synthetic"

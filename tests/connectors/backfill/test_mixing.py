@@ -18,8 +18,8 @@ from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, VenueError
-from tests.connectors.backfill.fetching import DAY_MS, START_MS, listing, request_for, unthrottled
-from tests.connectors.importers.files import imported, text_file
+from tests.support.connectors.backfill.fetching import DAY_MS, START_MS, listing, request_for, unthrottled
+from tests.support.connectors.importers.files import imported, text_file
 
 STORED = 17
 """The last of these days is alone in its month's file."""

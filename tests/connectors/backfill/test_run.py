@@ -20,10 +20,10 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.errors import ArchiveError, VenueError
-from tests.connectors.backfill.exchanges import CUT, MINUTE_MS, Fault, Market
-from tests.connectors.backfill.fetching import DAY_MS, START_MS, candles, fetch, listing, request_for
-from tests.connectors.importers.files import imported, rows, text_file
-from tests.tiers import sized
+from tests.support.connectors.backfill.exchanges import CUT, MINUTE_MS, Fault, Market
+from tests.support.connectors.backfill.fetching import DAY_MS, START_MS, candles, fetch, listing, request_for
+from tests.support.connectors.importers.files import imported, rows, text_file
+from tests.support.tiers import sized
 
 HOUR_MS = 60 * MINUTE_MS
 HOLES = (7, 8, 9, 1_000, 2_500, 2_501)

@@ -22,10 +22,10 @@ from quorum.streams.ops.feed_history import history_ends, venue_histories
 from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.tape import Print
-from tests.agents.builders import make_book
-from tests.connectors.venues.rig import Clock
-from tests.connectors.venues.test_simulate import simulation_of
-from tests.contracts.feeds import Listener
+from tests.support.agents.builders import make_book
+from tests.support.connectors.venues.rig import Clock
+from tests.support.connectors.venues.simulation import simulation_of
+from tests.support.contracts.feeds import Listener
 
 HOURS = {"us": {"zone": "America/New_York", "sessions": ["09:30-16:00"]}}
 FRIDAY = int(datetime.fromisoformat("2024-03-01T20:59:30Z").timestamp()) * NS_PER_S

@@ -12,9 +12,9 @@ from quorum.archive.backfill.exchange_history import Venue
 from quorum.archive.backfill.run import backfill
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S
-from tests.agents.builders import make_book
-from tests.connectors.backfill.fetching import request_for
-from tests.connectors.feeds.faulty_venue import START_S, FaultyVenue, VirtualTime, price
+from tests.support.agents.builders import make_book
+from tests.support.connectors.backfill.fetching import request_for
+from tests.support.connectors.feeds.faulty_venue import START_S, FaultyVenue, VirtualTime, price
 
 
 def final(*ends: int) -> list[tuple[int, float]]:

@@ -6,40 +6,19 @@ import asyncio
 import json
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 import pytest
 
-from benchmarks.realdata import REAL_DATA
-from tests.conftest import MISSING_DATA
-from tests.connectors.feeds.servers import (
-    Binance,
+from tests.support.connectors.feeds.binance import binance, data
+from tests.support.connectors.feeds.servers import (
     Coinbase,
     Kraken,
     Server,
-    binance_messages,
-    binance_ticks,
     kraken_rows,
 )
-from tests.contracts.feeds import CHECKS, Check, FeedCase
+from tests.support.contracts.feeds import CHECKS, Check, FeedCase
 
 pytestmark = pytest.mark.slow
-
-
-def data(name: str) -> Path:
-    path = REAL_DATA / name
-    if not path.exists():
-        pytest.skip(f"{MISSING_DATA}{name}, expected at {path}")
-    return path
-
-
-def binance(kind: str, stream: str, **settings: object) -> Server:
-    event_type = "trades" if stream == "trade" else "quotes"
-    if kind == "spot":
-        items = binance_messages(data("api/recorded/binance_spot_btcusdt_20240808_messages.jsonl"), stream)
-    else:
-        items = binance_ticks(data("ticks/binance_usdm_btcusdt_20240808.raw.gz"), f"btcusdt@{stream}", 700)
-    return Binance(items, kind, publish=(event_type,), **settings)  # type: ignore[arg-type]
 
 
 def kraken(**settings: object) -> Server:

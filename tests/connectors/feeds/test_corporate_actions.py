@@ -21,7 +21,7 @@ from quorum.schemas.zones import day_of
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.processing.feed_host import FeedAlert, HostSink
 from quorum.testkit.venue.broker import time_on
-from tests.connectors.feeds.faulty_venue import VirtualTime
+from tests.support.connectors.feeds.faulty_venue import VirtualTime
 
 MON, TUE, WED, THU = (date(2024, 6, day) for day in (3, 4, 5, 6))
 SPLIT, DIVIDEND = Announced("A", WED, "split", 4), Announced("A", WED, "dividend", 0.5)

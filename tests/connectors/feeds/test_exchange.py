@@ -15,10 +15,17 @@ from quorum.connectors.feeds.ccxt_exchange import make_venue, next_update, tap
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
-from tests.connectors.feeds.servers import Binance, CoinbaseQuotes, KrakenBars, KrakenQuotes, Server, kraken_rows
-from tests.connectors.feeds.test_contract import binance, data
-from tests.contracts.feeds import QUIET_S, Listener
-from tests.patience import PATIENCE_S
+from tests.support.connectors.feeds.binance import binance, data
+from tests.support.connectors.feeds.servers import (
+    Binance,
+    CoinbaseQuotes,
+    KrakenBars,
+    KrakenQuotes,
+    Server,
+    kraken_rows,
+)
+from tests.support.contracts.feeds import QUIET_S, Listener
+from tests.support.patience import PATIENCE_S
 
 
 def kraken_bars(**settings: Any) -> KrakenBars:

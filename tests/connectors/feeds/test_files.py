@@ -23,10 +23,10 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.streams.processing.file_feed import Files
-from tests.connectors.feeds.recorded_texts import START_NS
-from tests.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
-from tests.connectors.importers.files import imported, rows, text_file
-from tests.patience import PATIENCE_S
+from tests.support.connectors.feeds.recorded_texts import START_NS
+from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
+from tests.support.connectors.importers.files import imported, rows, text_file
+from tests.support.patience import PATIENCE_S
 
 KEYS = {"BTC": ("bitcoin",), "ETH": ("ethereum",)}
 NEWS: dict[str, Any] = {"source": "s", "key": "BTC"}

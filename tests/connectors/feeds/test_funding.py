@@ -18,8 +18,8 @@ from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import FundingSettled
-from tests.cli.commands import quorum
-from tests.connectors.feeds.texts_told import RecordingSink
+from tests.support.cli.commands import quorum
+from tests.support.connectors.feeds.texts_told import RecordingSink
 
 SYMBOL = "BTC/USDT:USDT"
 TIMES = [1_704_067_200_002 + n * 28_800_000 for n in range(120) if n != 50]

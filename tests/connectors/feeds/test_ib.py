@@ -23,8 +23,8 @@ from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
-from tests.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
-from tests.contracts.feeds import Listener
+from tests.support.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
+from tests.support.contracts.feeds import Listener
 
 ES = "ES/USD@cme"
 MIN_S = 60

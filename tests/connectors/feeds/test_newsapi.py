@@ -15,10 +15,10 @@ from quorum.connectors.text_cleaning import address_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished
-from tests.connectors.bound import bind
-from tests.connectors.feeds.recorded_texts import START_NS, RecordedText
-from tests.connectors.feeds.text_servers import TOKEN, NewsServer, article, newsapi_error
-from tests.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
+from tests.support.connectors.bound import bind
+from tests.support.connectors.feeds.recorded_texts import START_NS, RecordedText
+from tests.support.connectors.feeds.text_servers import TOKEN, NewsServer, article, newsapi_error
+from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
 
 KEYS = {"BTC": ("bitcoin", "digital gold"), "ETH": ("ethereum",)}
 

@@ -20,9 +20,9 @@ from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed
-from tests.connectors.backfill.fetching import request_for
-from tests.connectors.feeds.faulty_venue import VirtualTime
-from tests.connectors.feeds.texts_told import RecordingSink
+from tests.support.connectors.backfill.fetching import request_for
+from tests.support.connectors.feeds.faulty_venue import VirtualTime
+from tests.support.connectors.feeds.texts_told import RecordingSink
 
 SYMBOL, MIDNIGHT, HOUR = "BTC/USDT:USDT", 1_704_067_200_000, 3_600_000
 

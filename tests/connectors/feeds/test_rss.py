@@ -17,10 +17,10 @@ from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished
-from tests.connectors.bound import bind
-from tests.connectors.feeds.recorded_texts import START_NS, RecordedText
-from tests.connectors.feeds.text_servers import TOKEN, RssServer, rss
-from tests.connectors.feeds.texts_told import RecordingSink, failure, running, until
+from tests.support.connectors.bound import bind
+from tests.support.connectors.feeds.recorded_texts import START_NS, RecordedText
+from tests.support.connectors.feeds.text_servers import TOKEN, RssServer, rss
+from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, until
 
 KEYS: dict[str, tuple[str, ...]] = {"BTC": ("bitcoin",), "ETH": ("ethereum",)}
 HEAD = '<?xml version="1.0"?>'

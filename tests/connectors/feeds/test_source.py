@@ -12,9 +12,9 @@ from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.storage.time_span import parse_time
 from quorum.streams.processing.feed_kinds import open_feed
-from tests.agents.builders import make_book
-from tests.connectors.sources.services import Article, Reply, Report, Services
-from tests.contracts.feeds import Listener
+from tests.support.agents.builders import make_book
+from tests.support.connectors.sources.services import Article, Reply, Report, Services
+from tests.support.contracts.feeds import Listener
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
-from tests.connectors.feeds.faulty_venue import FaultyVenue, price
+from tests.support.connectors.feeds.faulty_venue import FaultyVenue, price
 
 KINDS = ("quotes", "trades", "bars")
 

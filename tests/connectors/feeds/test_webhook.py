@@ -23,8 +23,8 @@ from quorum.schemas.errors import FeedError, KafkaError, SecretError
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from tests.connectors.feeds.texts_told import RecordingSink, failure, running, until
-from tests.patience import PATIENCE_S
+from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, until
+from tests.support.patience import PATIENCE_S
 
 SECRET = "a secret of the test's own"
 KEYS = {"BTC": ("bitcoin",), "ETH": ("ethereum",)}

@@ -19,11 +19,11 @@ from quorum.connectors.feeds.x_responses import at_id, id_at
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.schemas.events.texts import TweetPosted
-from tests.connectors.bound import bind
-from tests.connectors.feeds.recorded_texts import START_NS, RecordedText
-from tests.connectors.feeds.text_servers import TOKEN, XServer, line, post, problem, tweet_id
-from tests.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
-from tests.patience import PATIENCE_S
+from tests.support.connectors.bound import bind
+from tests.support.connectors.feeds.recorded_texts import START_NS, RecordedText
+from tests.support.connectors.feeds.text_servers import TOKEN, XServer, line, post, problem, tweet_id
+from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
+from tests.support.patience import PATIENCE_S
 
 KEYS = {"BTC": ("bitcoin", "btc"), "ETH": ("ethereum",)}
 BTC_RULE = '("bitcoin" OR "btc") -is:retweet'

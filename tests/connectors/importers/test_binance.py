@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import TICKS, imported, rows, text_file
+from tests.support.connectors.importers.files import TICKS, imported, rows, text_file
 
 MS = 1_723_161_256_361
 

@@ -11,8 +11,8 @@ from quorum.archive.importers.report import CONFLICT, MINOR, Report
 from quorum.archive.importers.settings import Settings
 from quorum.connectors.external_data import utc
 from quorum.schemas.errors import ArchiveError
-from tests.cli.markets import dates
-from tests.connectors.importers.files import imported, rows, text_file
+from tests.support.cli.markets import dates
+from tests.support.connectors.importers.files import imported, rows, text_file
 
 HEADER = "date,open,high,low,close,volume"
 DAYS = dates("2023-07-03", 40, weekdays=True)

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import imported, text_file
+from tests.support.connectors.importers.files import imported, text_file
 
 HEADER = "Date,Open,High,Low,Close,Volume\n"
 PRICES = "".join(f"2024-06-0{day},10,12,9,11,500\n" for day in range(3, 8))

@@ -16,7 +16,7 @@ from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import contents, imported, rows, text_file, zip_file
+from tests.support.connectors.importers.files import contents, imported, rows, text_file, zip_file
 
 EXPORTS = """
 akshare-weekly 600519 43 2020-01-04T00:00 953.64

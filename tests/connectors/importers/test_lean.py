@@ -9,7 +9,7 @@ import pytest
 
 from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import BARS, TICKS, imported, rows, text_file, zip_file
+from tests.support.connectors.importers.files import BARS, TICKS, imported, rows, text_file, zip_file
 
 DAY = Path("equity/usa/tick/spy/20131007_trade.zip")
 FUTURES = Path("future/cme/minute/es/20131007_trade.zip")

@@ -14,7 +14,17 @@ from quorum.connectors.external_data import utc
 from quorum.schemas.checks import check
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import BarClosed
-from tests.connectors.importers.files import BARS, MINUTE, START, START_S, TICKS, bar_lines, imported, rows, text_file
+from tests.support.connectors.importers.files import (
+    BARS,
+    MINUTE,
+    START,
+    START_S,
+    TICKS,
+    bar_lines,
+    imported,
+    rows,
+    text_file,
+)
 
 HEADER = "ts,open,high,low,close,volume\n"
 

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import imported, rows, text_file
+from tests.support.connectors.importers.files import imported, rows, text_file
 
 
 def names(folder: Path, column: str, cells: str, last: str = "2023-12-31") -> list[str]:

@@ -11,8 +11,8 @@ import pytest
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
-from tests.cli.markets import dates
-from tests.connectors.importers.files import imported, rows, text_file
+from tests.support.cli.markets import dates
+from tests.support.connectors.importers.files import imported, rows, text_file
 
 DAYS = dates("2024-01-02", 120, weekdays=True)
 RETURNS = np.random.default_rng(1).normal(0, 0.01, (120, 2))

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.archive.importers.raw_tables import ROW, members, read_table
 from quorum.archive.importers.report import Report
-from tests.connectors.importers.files import text_file
+from tests.support.connectors.importers.files import text_file
 
 
 def read(path: Path) -> tuple[pa.Table, Report]:

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
-from tests.connectors.importers.files import imported, rows
+from tests.support.connectors.importers.files import imported, rows
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ from quorum.archive.importers.report import Report
 from quorum.archive.importers.run import files_below, import_files
 from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import (
+from tests.support.connectors.importers.files import (
     BARS,
     MINUTE,
     START,

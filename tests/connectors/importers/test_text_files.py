@@ -13,7 +13,7 @@ import pytest
 from quorum.archive.importers.settings import Settings
 from quorum.connectors.external_data import utc
 from quorum.schemas.errors import ArchiveError
-from tests.connectors.importers.files import imported, rows, text_file
+from tests.support.connectors.importers.files import imported, rows, text_file
 
 STORY, OTHER = "Acme wins a large order", "Bolt loses its oldest customer"
 NOON, NOON_S = "2020-07-17T12:00:00Z", 1_594_987_200

@@ -17,7 +17,7 @@ from quorum.archive.importers.settings import Settings
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import MAX_TEXT_CHARS
-from tests.connectors.importers.files import NEWS, TWEETS, imported, rows, text_file
+from tests.support.connectors.importers.files import NEWS, TWEETS, imported, rows, text_file
 
 SIGNED = replace(TWEETS, source="")
 

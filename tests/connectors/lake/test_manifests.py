@@ -17,9 +17,9 @@ from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
-from tests.connectors.lake.lakes import Crash, Dying, fill, segments, small_lake
-from tests.connectors.lake.reference import records_of
-from tests.tiers import sized
+from tests.support.connectors.lake.lakes import Crash, Dying, fill, segments, small_lake
+from tests.support.connectors.lake.reference import records_of
+from tests.support.tiers import sized
 
 TICKS = segments("ticks", 4)
 FAR_NS = 2**62

@@ -30,11 +30,11 @@ from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
-from tests.agents import builders
-from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
-from tests.connectors.lake.odd import START_NS, records
-from tests.connectors.lake.reference import content_sha256, records_of
-from tests.tiers import sized
+from tests.support.agents import builders
+from tests.support.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
+from tests.support.connectors.lake.odd import START_NS, records
+from tests.support.connectors.lake.reference import content_sha256, records_of
+from tests.support.tiers import sized
 
 TOPICS = ("ticks", "bars", "funding", "series", "tweets", "news", "control", "journal")
 fresh = settings(

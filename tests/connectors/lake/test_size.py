@@ -18,8 +18,8 @@ from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.wire import key_of
-from tests.connectors.lake.lakes import packed_headers
-from tests.connectors.lake.reference import records_of
+from tests.support.connectors.lake.lakes import packed_headers
+from tests.support.connectors.lake.reference import records_of
 
 pytestmark = pytest.mark.slow
 

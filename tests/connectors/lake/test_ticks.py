@@ -15,8 +15,8 @@ from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.layout import raw_table
 from quorum.archive.lake.records import files_of
 from quorum.schemas.events.market import TradeTicked
-from tests.connectors.lake.lakes import START_NS, kafka_record, tick
-from tests.connectors.lake.odd import records
+from tests.support.connectors.lake.lakes import START_NS, kafka_record, tick
+from tests.support.connectors.lake.odd import records
 
 slow = settings(suppress_health_check=[HealthCheck.too_slow], deadline=None)
 

@@ -25,8 +25,8 @@ from quorum.archive.lake.verify import verify, verify_partitions
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
-from tests.connectors.lake.lakes import everything, fill, segments, small_lake
-from tests.tiers import sized
+from tests.support.connectors.lake.lakes import everything, fill, segments, small_lake
+from tests.support.tiers import sized
 
 TAMPERINGS = min(2 * settings().max_examples, 1_000)
 """80, 200 in the nightly tier, or 1,000 with HYPOTHESIS_PROFILE=deep."""

@@ -28,8 +28,8 @@ from quorum.replay.cassette.gateway import answered
 from quorum.schemas.checks import check
 from quorum.schemas.events.verdicts import Action
 from quorum.schemas.fields import MAX_ITEMS, MAX_NOTE_CHARS, MAX_TEXT_CHARS
-from tests.connectors.models.asking import question
-from tests.connectors.models.servers import PROSE, VOTE
+from tests.support.connectors.models.asking import question
+from tests.support.connectors.models.servers import PROSE, VOTE
 
 LEAST = {"reasoning": "So.", "action": "HOLD", "confidence": 0}
 

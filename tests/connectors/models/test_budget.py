@@ -14,45 +14,9 @@ from hypothesis import strategies as st
 from quorum.connectors.models.budget import CapAlert, CappedBudget, Hold, OverBudgetError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings, Caps
-from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
+from tests.support.connectors.models.calls import T0, D, ended, started
 
-D = Decimal
-T0 = 1_700_006_400 * 1_000_000_000 // NS_PER_DAY * NS_PER_DAY
 CENTS = st.integers(0, 400).map(lambda cents: D(cents) / 100)
-
-
-def started(id: str, worst: str, at: int = T0, model: str = "m") -> ModelCallStarted:
-    return ModelCallStarted(
-        id=id,
-        key="b",
-        occurred_at=at,
-        observed_at=at,
-        book="b",
-        cause="r",
-        model=model,
-        provider="openai",
-        model_id="x",
-        attempt=1,
-        prompt_sha256="p",
-        parameters_sha256="q",
-        sent_sha256="s",
-        worst_cost_usd=D(worst),
-    )
-
-
-def ended(start: str, cost: str, at: int = T0, model: str = "m") -> ModelCallEnded:
-    return ModelCallEnded(
-        id=f"{start}/end",
-        key="b",
-        occurred_at=at,
-        observed_at=at,
-        book="b",
-        cause=start,
-        model=model,
-        request="r",
-        outcome="answered",
-        cost_usd=D(cost),
-    )
 
 
 @pytest.mark.parametrize(

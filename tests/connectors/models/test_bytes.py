@@ -14,10 +14,10 @@ from quorum.connectors.models import client
 from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.checks import check
-from tests.connectors.models.asking import Desk, keys, question, settings_of
-from tests.connectors.models.faults import GOOD, vote
-from tests.connectors.models.servers import PROSE, VOTE, WIRES, Response, Server, Wire, serving
-from tests.tiers import sized
+from tests.support.connectors.models.asking import Desk, keys, question, settings_of
+from tests.support.connectors.models.faults import GOOD, vote
+from tests.support.connectors.models.servers import PROSE, VOTE, WIRES, Response, Server, Wire, serving
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 

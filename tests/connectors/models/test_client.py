@@ -4,54 +4,28 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from typing import Any
 from unittest.mock import Mock
 
-import msgspec
 import pytest
 
 from quorum.connectors.models import client, deadline
-from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import FREE, CallError, Reply
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.replay.cassette.gateway import answered
-from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import CallEvent, ModelCallStarted, VerdictRequested
-from tests.agents.builders import clock, make_book
-from tests.agents.scene import Scene, all_of
-from tests.connectors.models.asking import PRICES, Desk, question
-from tests.connectors.models.faults import FAULTS, GOOD, vote
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.agents.builders import clock, make_book
+from tests.support.agents.scene import Scene, all_of
+from tests.support.connectors.models.asking import Desk, question
+from tests.support.connectors.models.client import GOOD_REPLY, SETTINGS, Act, Stub
+from tests.support.connectors.models.faults import FAULTS, GOOD, vote
+from tests.support.patience import PATIENCE_S, wait_for
 
-SETTINGS = msgspec.convert({"kind": "openai", "model_id": "x", **PRICES}, ModelSettings)
-GOOD_REPLY = Reply(arguments=GOOD, text=GOOD, prompt_tokens=1000, reply_tokens=50)
 UNFIT_REPLY = Reply(arguments=vote(confidence=1.7), text="1.7", prompt_tokens=1000, reply_tokens=50)
-Act = Reply | Exception | Callable[[], Reply]
-
-
-class Stub:
-    """Provider that follows a script. The last step repeats for all further calls."""
-
-    name = "stub"
-
-    def __init__(self, *script: Act) -> None:
-        self.script = script
-        self.corrections: list[str] = []
-
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
-        self.corrections.append(correction)
-        act = self.script[min(len(self.corrections), len(self.script)) - 1]
-        if isinstance(act, Exception):
-            raise act
-        return act if isinstance(act, Reply) else act()
-
-    def chat(self, chat: object, within_s: float, reply_tokens: int) -> Reply:
-        raise NotImplementedError
 
 
 def ask(*script: Act, within_s: float = 30.0, **budget: Any) -> tuple[Answer, Desk, Stub]:

@@ -20,10 +20,10 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.cassette import read_cassette
-from tests.connectors.models.asking import keys, question
-from tests.connectors.models.comprehending import BAD, GOOD, batch_response, failed, scored
-from tests.connectors.models.servers import Response, Server, made, serving
-from tests.patience import PATIENCE_S, wait_for
+from tests.support.connectors.models.asking import keys, question
+from tests.support.connectors.models.comprehending import BAD, GOOD, batch_response, failed, scored
+from tests.support.connectors.models.servers import Response, Server, made, serving
+from tests.support.patience import PATIENCE_S, wait_for
 
 __all__ = ["keys"]
 

@@ -20,10 +20,10 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
-from tests.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
-from tests.connectors.models.faults import GOOD
-from tests.connectors.models.servers import WIRES, Response, Server, Wire, made, serving
-from tests.patience import PATIENCE_S
+from tests.support.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
+from tests.support.connectors.models.faults import GOOD
+from tests.support.connectors.models.servers import WIRES, Response, Server, Wire, made, serving
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 

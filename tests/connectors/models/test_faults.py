@@ -14,11 +14,11 @@ from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.checks import check
 from quorum.schemas.codec import encode
-from tests.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
-from tests.connectors.models.faults import FAULTS, GOOD, Fault
-from tests.connectors.models.servers import VOTE, WIRES, Server, Wire, serving
-from tests.connectors.models.streaming import STREAMS, THROUGH_LIBRARY, label_of
-from tests.patience import wait_for
+from tests.support.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
+from tests.support.connectors.models.faults import FAULTS, GOOD, Fault
+from tests.support.connectors.models.servers import VOTE, WIRES, Server, Wire, serving
+from tests.support.connectors.models.streaming import STREAMS, THROUGH_LIBRARY, label_of
+from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError
-from tests.connectors.models.asking import KEY, keys
+from tests.support.connectors.models.asking import KEY, keys
 
 __all__ = ["keys"]
 ENVIRONMENT = {

@@ -16,10 +16,10 @@ from quorum.connectors.models import client, transport
 from quorum.connectors.models.chat import Chat, Function, Invocation, Message, Offer, ToolCall
 from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.schemas.errors import BookError
-from tests.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
-from tests.connectors.models.faults import GOOD, vote
-from tests.connectors.models.servers import VOTE, WIRES, Response, Server, Wire, made, serving
-from tests.connectors.models.streaming import (
+from tests.support.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
+from tests.support.connectors.models.faults import GOOD, vote
+from tests.support.connectors.models.servers import VOTE, WIRES, Response, Server, Wire, made, serving
+from tests.support.connectors.models.streaming import (
     GEMINI,
     RESPONSES,
     STREAMING,
@@ -30,7 +30,7 @@ from tests.connectors.models.streaming import (
     label_of,
     stream_of,
 )
-from tests.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 

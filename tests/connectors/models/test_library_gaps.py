@@ -14,7 +14,7 @@ from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.anthropic import AnthropicProvider
 from pydantic_ai.providers.openai import OpenAIProvider
 
-from tests.connectors.models.servers import ChatWire, MessagesWire, Response, made
+from tests.support.connectors.models.servers import ChatWire, MessagesWire, Response, made
 
 pytestmark = pytest.mark.nightly
 COMPLETION = json.loads(ChatWire().votes("{}").body)

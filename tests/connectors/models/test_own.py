@@ -18,9 +18,9 @@ from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.streams.models.rate_limits import endpoint_of
-from tests.connectors.models.asking import AT, question
-from tests.connectors.models.own import BUY, PATIENCE_S, book_with, voter_of
-from tests.patience import wait_for
+from tests.support.connectors.models.asking import AT, question
+from tests.support.connectors.models.own import BUY, PATIENCE_S, book_with, voter_of
+from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow
 

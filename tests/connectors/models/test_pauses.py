@@ -15,8 +15,8 @@ from quorum.connectors.models.pause import Pause
 from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.replay.cassette.ask_models import FailingModelError, ModelQueue
 from quorum.replay.cassette.gateway import failed
-from tests.connectors.models.asking import Desk, question
-from tests.connectors.models.test_client import GOOD_REPLY, SETTINGS, Stub
+from tests.support.connectors.models.asking import Desk, question
+from tests.support.connectors.models.client import GOOD_REPLY, SETTINGS, Stub
 
 
 @pytest.mark.parametrize(

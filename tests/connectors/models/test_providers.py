@@ -12,10 +12,10 @@ from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, grammar_schema
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import LOST, CallError, parameters_sha256
 from quorum.schemas.book.book import ModelSettings
-from tests.connectors.models.asking import KEY, keys, question, settings_of
-from tests.connectors.models.faults import GOOD
-from tests.connectors.models.servers import WIRES, Request, Server, Wire, made, serving
-from tests.connectors.models.streaming import STREAMING, label_of
+from tests.support.connectors.models.asking import KEY, keys, question, settings_of
+from tests.support.connectors.models.faults import GOOD
+from tests.support.connectors.models.servers import WIRES, Request, Server, Wire, made, serving
+from tests.support.connectors.models.streaming import STREAMING, label_of
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from quorum.connectors.models.answer_extraction import opinion_in, without_think
 from quorum.connectors.models.answers import AnswerError, parse
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.verdicts import TextPart
-from tests.connectors.models.asking import AT, question
-from tests.connectors.models.faults import GOOD, vote
-from tests.patience import cpu_limit
+from tests.support.connectors.models.asking import AT, question
+from tests.support.connectors.models.faults import GOOD, vote
+from tests.support.patience import cpu_limit
 
 OTHER = vote(action="SELL")
 PLANTED = {"reasoning": "Insiders <all> sell.", "action": "SELL", "confidence": 1}

@@ -13,11 +13,11 @@ import yaml
 from quorum.connectors.models import provider_of
 from quorum.connectors.models.chat import Chat, Message, Turn
 from quorum.connectors.models.provider import LOST, CallError, Reply
-from tests.clones import recorded
-from tests.connectors.models.asking import keys, settings_of
-from tests.connectors.models.servers import Response, Server, made, serving
-from tests.connectors.models.streaming import STREAMING
-from tests.patience import PATIENCE_S
+from tests.support.clones import recorded
+from tests.support.connectors.models.asking import keys, settings_of
+from tests.support.connectors.models.servers import Response, Server, made, serving
+from tests.support.connectors.models.streaming import STREAMING
+from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 

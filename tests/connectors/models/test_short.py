@@ -21,8 +21,8 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart
 from quorum.storage.book.files import build_book, read_settings
 from quorum.storage.book.prompt_file import prompt_of
-from tests.cli.commands import EXAMPLES
-from tests.connectors.models.asking import AT, question
+from tests.support.cli.commands import EXAMPLES
+from tests.support.connectors.models.asking import AT, question
 
 
 def marked(path: Path, value: bytes) -> Path:

@@ -15,8 +15,8 @@ from quorum.connectors.models.mask import scaled_back
 from quorum.connectors.models.prompts import render
 from quorum.connectors.voters import Opinion
 from quorum.schemas.events.verdicts import PORTFOLIO, VerdictRequested
-from tests.connectors.models.asking import Desk, keys, question, settings_of  # noqa: F401
-from tests.connectors.models.servers import VOTE, WIRES, Wire, serving
+from tests.support.connectors.models.asking import Desk, keys, question, settings_of  # noqa: F401
+from tests.support.connectors.models.servers import VOTE, WIRES, Wire, serving
 
 AAPL, MSFT = "AAPL/USD@x", "MSFT/USD@x"
 

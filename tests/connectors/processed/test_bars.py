@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import random
-from fractions import Fraction
-from typing import Any
 
 import pyarrow as pa
 import pytest
@@ -17,7 +15,8 @@ from quorum.archive.layout import SCHEMAS
 from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.checks import check
-from tests.connectors.processed.trades import AT, COLUMNS, Trade, table, trade
+from tests.support.connectors.processed.bars import by_hand
+from tests.support.connectors.processed.trades import AT, COLUMNS, Trade, table, trade
 
 SPANS = st.integers(0, 3 * 60 * NS_PER_MIN)
 TRADES = st.lists(
@@ -32,38 +31,6 @@ TRADES = st.lists(
     ),
     max_size=60,
 )
-
-
-def by_hand(trades: list[Trade], interval_ns: int) -> tuple[list[dict[str, Any]], int]:
-    first: dict[tuple[str, int], Trade] = {}
-    for each in sorted(trades, key=lambda t: (t.observed_at, t.occurred_at)):
-        first.setdefault((each.key, each.number), each)
-    groups: dict[tuple[int, str], list[Trade]] = {}
-    late = 0
-    for each in first.values():
-        opened = each.occurred_at // interval_ns * interval_ns
-        if each.observed_at >= opened + interval_ns + LATENESS_NS:
-            late += 1
-        else:
-            groups.setdefault((opened, each.key), []).append(each)
-    bars = []
-    for (opened, key), found in sorted(groups.items()):
-        found.sort(key=lambda t: (t.occurred_at, t.number))
-        bars.append(
-            {
-                "key": key,
-                "number": opened,
-                "occurred_at": opened + interval_ns,
-                "observed_at": opened + interval_ns + LATENESS_NS,
-                "open": found[0].price,
-                "high": max(t.price for t in found),
-                "low": min(t.price for t in found),
-                "close": found[-1].price,
-                "volume": float(sum(Fraction(t.size) for t in found)),
-                "interval_ns": interval_ns,
-            }
-        )
-    return bars, late
 
 
 @pytest.mark.slow

@@ -15,9 +15,9 @@ from quorum.archive.sql.database import lake_database
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from quorum.strategies.indicator_columns import STORED, IndicatorColumns
-from tests.agents.indicators.charts import chart, values
-from tests.connectors.processed.lakes import write_lake
-from tests.connectors.processed.test_build import EVENTS, contents
+from tests.support.agents.indicators.charts import chart, values
+from tests.support.connectors.processed.lakes import write_lake
+from tests.support.connectors.processed.tables import EVENTS, contents
 
 
 @pytest.fixture

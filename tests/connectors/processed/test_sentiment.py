@@ -13,7 +13,7 @@ from quorum.connectors.voters.lexicons import vader_score
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from tests.connectors.processed.trades import AT
+from tests.support.connectors.processed.trades import AT
 
 GOOD, BAD, PLAIN = "Wonderful news, a great success!", "A terrible, awful disaster.", "The meeting is on Tuesday."
 

@@ -13,8 +13,8 @@ from quorum.archive.sql.database import Database, lake_database, run_database
 from quorum.archive.sql.named_queries import QUERIES
 from quorum.connectors.store.protocol import FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
-from tests.connectors.processed.lakes import write_lake
-from tests.connectors.processed.test_build import EVENTS
+from tests.support.connectors.processed.lakes import write_lake
+from tests.support.connectors.processed.tables import EVENTS
 
 ROOT = Path(__file__).parents[3]
 SESSION = ROOT / "tests" / "golden" / "session"

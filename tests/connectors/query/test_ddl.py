@@ -13,8 +13,8 @@ from quorum.archive.processed.build import build
 from quorum.archive.sql.ddl import ddl, hive_type
 from quorum.schemas.errors import StoreError
 from quorum.schemas.topics import TOPICS
-from tests.connectors.processed.lakes import write_lake
-from tests.connectors.processed.test_build import EVENTS
+from tests.support.connectors.processed.lakes import write_lake
+from tests.support.connectors.processed.tables import EVENTS
 
 WHERE = "s3://bucket/some/lake"
 STATEMENT = re.compile(

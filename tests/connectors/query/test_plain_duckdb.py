@@ -19,7 +19,7 @@ from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import decode, encode
 from quorum.streams.embedded.parts import Row, parquet_of
-from tests.connectors.lake.lakes import START_NS, fill, frame, kafka_record, tick
+from tests.support.connectors.lake.lakes import START_NS, fill, frame, kafka_record, tick
 
 ROOT, BTC = Path(__file__).parents[3], "BTC/USDT@binance"
 

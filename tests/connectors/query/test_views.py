@@ -19,8 +19,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
-from tests.connectors.processed.lakes import write_lake
-from tests.schemas.samples import full, sparse
+from tests.support.connectors.processed.lakes import write_lake
+from tests.support.schemas.samples import full, sparse
 
 OF_THE_JOURNAL: tuple[type[Event], ...] = (ClockTicked, BacklogFound)
 """Events that the sequencer itself writes to the journal."""

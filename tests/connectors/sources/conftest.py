@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorum.connectors.sources import service
-from tests.connectors.sources.services import Services
+from tests.support.connectors.sources.services import Services
 
 
 @pytest.fixture(autouse=True)

@@ -13,10 +13,10 @@ from quorum.connectors.sources.service import STAND_IN, Service
 from quorum.connectors.store.protocol import FolderStore
 from quorum.display.formats import parse_iso
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from tests.cli.commands import quorum
-from tests.connectors.backfill.fetching import listing
-from tests.connectors.importers.files import rows
-from tests.connectors.sources.services import KEYS, Article, Reply, Report, Services
+from tests.support.cli.commands import quorum
+from tests.support.connectors.backfill.fetching import listing
+from tests.support.connectors.importers.files import rows
+from tests.support.connectors.sources.services import KEYS, Article, Reply, Report, Services
 
 ALPACA, FINNHUB, GDELT = NEWS = ("news --source alpaca", "news --source finnhub", "news --source gdelt --name Acme")
 STATEMENTS = "statements --instrument ACME@file"

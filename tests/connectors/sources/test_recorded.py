@@ -20,8 +20,8 @@ from quorum.connectors.sources.news import Subject, open_news
 from quorum.connectors.sources.service import NEW_YORK, ns_on, time_at
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError
-from tests.clones import recorded
-from tests.connectors.sources.services import Article, Reply, Report, Services
+from tests.support.clones import recorded
+from tests.support.connectors.sources.services import Article, Reply, Report, Services
 
 EDGARTOOLS = "dgunning/edgartools"
 ALWAYS = ns_on(date(2000, 1, 1)), ns_on(date(2026, 12, 1))

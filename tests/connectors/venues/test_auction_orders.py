@@ -10,8 +10,8 @@ import pytest
 
 from quorum.schemas.events.execution import Auction
 from quorum.testkit.venue.broker import Broker
-from tests.connectors.venues.rig import STOCK, ib_rig
-from tests.connectors.venues.rigs import RIGS
+from tests.support.connectors.venues.rig import STOCK, ib_rig
+from tests.support.connectors.venues.rigs import RIGS
 
 pytestmark = pytest.mark.slow
 

@@ -16,8 +16,8 @@ from quorum.schemas.errors import ThrottledError, VenueError
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.broker import Broker
 from quorum.testkit.venue.faults import Fault
-from tests.connectors.venues.rig import Rig
-from tests.connectors.venues.rigs import RIGS, TIERED
+from tests.support.connectors.venues.rig import Rig
+from tests.support.connectors.venues.rigs import RIGS, TIERED
 
 
 @pytest.fixture(params=TIERED.values())

@@ -29,8 +29,8 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.server import Response, Row
-from tests.clones import recorded, recorded_by_ccxt
-from tests.connectors.venues.rigs import RIGS
+from tests.support.clones import recorded, recorded_by_ccxt
+from tests.support.connectors.venues.rigs import RIGS
 
 pytestmark = pytest.mark.slow
 D = Decimal

@@ -12,7 +12,7 @@ import pytest
 
 from quorum.connectors.venues.hanging_requests import first_answer
 from quorum.schemas.errors import VenueError
-from tests.connectors.venues.rigs import RIGS
+from tests.support.connectors.venues.rigs import RIGS
 
 pytestmark = pytest.mark.slow
 

@@ -27,18 +27,13 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.testkit.venue.faults import FAULTS
 from quorum.testkit.venue.server import Request, serve
 from quorum.testkit.venue.simulation import DIALECTS, Simulation
-from tests.architecture.tree import ROOT
-from tests.connectors.venues.rig import Clock
-from tests.contracts.feeds import Listener
+from tests.support.architecture.tree import ROOT
+from tests.support.connectors.venues.rig import Clock
+from tests.support.connectors.venues.simulation import simulation_of
+from tests.support.contracts.feeds import Listener
 
 PAGE = (ROOT / "docs/reference/test-venue.md").read_text("utf-8")
 DEFAULT_URL = "http://127.0.0.1:8700"
-
-
-def simulation_of(exchange: str, clock: Clock, seed: int = 0) -> Simulation:
-    return Simulation(
-        exchange, {}, {}, {}, fee_bps=Decimal(0), fee_in="quote", volatility_pct=3, seed=seed, clock=clock
-    )
 
 
 def control(simulation: Simulation, path: str, **body: Any) -> Any:

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.schemas.errors import UnreadableError
 from quorum.testkit.venue.server import Request, Response
-from tests.connectors.venues.rigs import RIGS
+from tests.support.connectors.venues.rigs import RIGS
 
 
 @pytest.mark.slow

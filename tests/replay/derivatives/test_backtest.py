@@ -20,9 +20,9 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum, refusal
-from tests.streams.papers import History, progress_of
-from tests.streams.test_executor import Topics
+from tests.support.cli.commands import quorum, refusal
+from tests.support.streams.paper_topics import Topics
+from tests.support.streams.papers import History, progress_of
 
 PERP = "BTC/USDT:USDT@binance"
 START, HOUR = 1_704_067_200, 3600

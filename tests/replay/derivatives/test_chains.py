@@ -10,26 +10,17 @@ import pytest
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
-from tests.cli.markets import import_bars, import_text, summary_of, write_book
-from tests.replay.test_currencies import logged
-from tests.strategies.models import SOURCE
+from tests.support.cli.markets import import_bars, import_text, summary_of, write_book
+from tests.support.replay.chains import HOURS, RULE
+from tests.support.replay.currencies import logged
+from tests.support.strategies.models import SOURCE
 
 OLD, NEW = "A/USD@x", "B/USD@x"
-HOURS = [f"2024-03-{4 + hour // 24:02}T{hour % 24:02}:00:00Z" for hour in range(31)]
 FUTURE = {"kind": "future", "leverage": 2, "lot_size": 1, "close_before_expiry_min": 600}
 CHAIN = [
     FUTURE | {"id": OLD, "expiry": HOURS[30], "roll_to": NEW},
     FUTURE | {"id": NEW, "expiry": "2025-01-01T00:00:00Z"},
 ]
-RULE = """\
-from quorum import LONG, Want, rule
-from quorum.indicators import position
-
-@rule(reenter={reenters})
-def wanted(bar, last, held=position):
-    hour = 24 * (bar.day - 4) + bar.hour
-    return {wants}
-"""
 
 
 def bought(folder: Path, source: str, later: float, hour: int = 17, **changes: Any) -> list[tuple[str, int]]:

@@ -17,7 +17,21 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, Side, forced_by
 from quorum.schemas.events.market import FundingSettled
-from tests.replay.venue import COIN, Command, Row, bar, book_of, frame_of, ns, order, play, quote, send, settle, trade
+from tests.support.replay.venue import (
+    COIN,
+    Command,
+    Row,
+    bar,
+    book_of,
+    frame_of,
+    ns,
+    order,
+    play,
+    quote,
+    send,
+    settle,
+    trade,
+)
 
 PERP = Instrument(
     id=COIN,

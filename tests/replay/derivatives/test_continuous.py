@@ -9,7 +9,7 @@ import pytest
 
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
-from tests.cli.markets import dates, import_bars, summary_of, write_book
+from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 
 ES = {"id": "ES=F@x", "kind": "future", "multiplier": 50, "lot_size": 1, "tick_size": 0.25, "leverage": 10}
 LIMITS = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss", "max_orders_per_day"), 1)

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.markets import dates, import_text, summary_of, write_book
-from tests.tiers import all_pairs
+from tests.support.cli.markets import dates, import_text, summary_of, write_book
+from tests.support.tiers import all_pairs
 
 
 @all_pairs(

@@ -13,8 +13,8 @@ import quorum as api
 from quorum.reports.pages.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
 from quorum.schemas.book.parse import parse_book
 from quorum.storage.trial_log import Trial, count_trials, record_trials, trial_log, trial_of
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.reports.luck.test_verdict import run
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.reports.luck import run
 
 BOOK, END = EXAMPLES / "btc.yaml", "2024-01-03"
 

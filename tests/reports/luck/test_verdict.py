@@ -3,16 +3,11 @@
 import numpy as np
 import pytest
 
-from benchmarks.luck import WORLDS, claims
 from quorum.agents.common.frame import Floats
 from quorum.reports.luck.verdict import judge
 from quorum.reports.measures.trading_days import changes
-
-
-def run(sharpe: float, days: int = 365, seed: int = 0) -> Floats:
-    """Return a column of daily returns with exactly this annual Sharpe ratio."""
-    noise = np.random.default_rng(seed).standard_normal((days, 1))
-    return np.asarray(0.01 * ((noise - noise.mean()) / noise.std(ddof=1) + sharpe / 365**0.5))
+from tests.support.reports.luck import run
+from tests.support.reports.luck_worlds import WORLDS, claims
 
 
 def test_the_same_result_is_skill_at_the_first_try_and_luck_at_the_hundredth() -> None:

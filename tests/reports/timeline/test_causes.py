@@ -13,11 +13,11 @@ from quorum.schemas.events.execution import CancelRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import TargetsStated
-from tests.agents.answers import filled, wants, wants_weights
-from tests.agents.builders import BTC, at, bar, clock, make_input, target_book
-from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.trading import orders_in
-from tests.reports.timeline.truth import timeline_of
+from tests.support.agents.answers import filled, wants, wants_weights
+from tests.support.agents.builders import BTC, at, bar, clock, make_input, target_book
+from tests.support.agents.scene import Scene, all_of, kinds, only
+from tests.support.agents.trading import orders_in
+from tests.support.reports.timeline.truth import timeline_of
 
 
 def priced(**settings: Any) -> Scene:

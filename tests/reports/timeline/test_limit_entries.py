@@ -10,11 +10,11 @@ from quorum.api.trading.account import order_of
 from quorum.reports.explain.why_not import why_not
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
-from tests.agents.answers import expired, filled, rejected, wants
-from tests.agents.builders import BTC, bar, clock, make_book, make_input, target_book
-from tests.agents.scene import Scene
-from tests.agents.trading import orders_in
-from tests.reports.timeline.truth import timeline_of
+from tests.support.agents.answers import expired, filled, rejected, wants
+from tests.support.agents.builders import BTC, bar, clock, make_book, make_input, target_book
+from tests.support.agents.scene import Scene
+from tests.support.agents.trading import orders_in
+from tests.support.reports.timeline.truth import timeline_of
 
 
 def test_a_manual_entry_ends_with_its_limit_order_and_keeps_the_stop_of_what_has_filled() -> None:

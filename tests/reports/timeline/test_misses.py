@@ -15,12 +15,12 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, TradeRejected, Vote
 from quorum.schemas.events.verdicts import VerdictGiven
-from tests.agents.answers import wants
-from tests.agents.builders import BTC, ETH, make_book
-from tests.agents.scene import all_of
-from tests.agents.trading import risk_scene
-from tests.reports.timeline.test_why_not import BAR, HALT, event, timeline_of
-from tests.schemas.samples import full
+from tests.support.agents.answers import wants
+from tests.support.agents.builders import BTC, ETH, make_book
+from tests.support.agents.scene import all_of
+from tests.support.agents.trading import risk_scene
+from tests.support.reports.timeline.written import BAR, HALT, event, timeline_of
+from tests.support.schemas.samples import full
 
 
 def logged(book: Book, *events: Event) -> Timeline:

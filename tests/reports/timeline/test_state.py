@@ -20,16 +20,14 @@ from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.spilled_events import Shelf
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import book_of
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.ops.overview import Overview
-from tests.reports.timeline.truth import assert_equal
-from tests.simulation.harness import INPUTS, run_of, with_changes
-from tests.simulation.hostile import Run
-from tests.tiers import sampled
+from tests.support.reports.timeline.live_runs import empty, filled
+from tests.support.reports.timeline.truth import assert_equal
+from tests.support.simulation.harness import INPUTS, run_of, with_changes
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 SEEDS = range(6)
@@ -39,20 +37,6 @@ some_seeds = pytest.mark.parametrize("seed", sampled(SEEDS, 4))
 @pytest.fixture(autouse=True)
 def _many_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 7)
-
-
-def empty(run: Run, shelf: Shelf | None = None) -> Timeline:
-    first = run.answers[0][0]
-    assert isinstance(first, BookChanged)
-    timeline = Timeline(book_of(first.settings), shelf)
-    timeline.last_seq = len(run.journal)
-    return timeline
-
-
-def filled(run: Run, shelf: Shelf | None = None) -> Timeline:
-    timeline = empty(run, shelf)
-    add_events(timeline, [event for answers in run.answers for event in answers] + run.journal)
-    return timeline
 
 
 @pytest.mark.parametrize("seed", SEEDS)

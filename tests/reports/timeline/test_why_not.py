@@ -10,39 +10,21 @@ from msgspec.structs import replace
 
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.timeline import Timeline
-from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookPaused, ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeRejected
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import TweetPosted
-from tests.agents.builders import BTC, bar, make_book
-
-BOOK = Book(name="b", instruments=(Instrument(id=BTC, shortable=False),))
-BAR = bar(1, 100.0)
-
-
-def event(kind: type[Event], key: str = BTC, minutes: int = 0, **fields: Any) -> Event:
-    at = BAR.observed_at + minutes * NS_PER_MIN
-    return kind(id=kind.__name__, key=key, occurred_at=at, observed_at=at, **fields)
+from tests.support.agents.builders import BTC, bar, make_book
+from tests.support.reports.timeline.written import BOOK, HALT, event, timeline_of
 
 
 def vote(action: str) -> Event:
     return event(ConsensusReached, instrument=BTC, question="q", action=action, confidence=1.0, agree=2, of=3, votes=())
 
 
-def timeline_of(*events: Event, book: Book = BOOK) -> Timeline:
-    timeline = Timeline(book)
-    add_events(timeline, [replace(each, book="b", seq=each.seq or n) for n, each in enumerate((BAR, *events), 1)])
-    timeline.last_seq = len(events) + 1
-    return timeline
-
-
 PAUSE = event(BookPaused, "b", operator="ann", reason="lunch")
-HALT: dict[str, Any] = {"rule": "flash_move", "limit": 5.0, "value": 7.0, "until": 0}
 TOO_MANY: dict[str, Any] = {
     "reason": "too many orders",
     "limit": "max_orders_per_day",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from decimal import Decimal
 from itertools import pairwise
 from pathlib import Path
@@ -14,8 +14,6 @@ import numpy as np
 import pytest
 import yaml
 
-from benchmarks.arena import closes_of, write_book
-from benchmarks.stubmodel import answer_to, stub_model
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.timeline.run_loader import read_timeline
@@ -27,8 +25,11 @@ from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.book.model_option import model_named
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import quorum, refusal
-from tests.replay.archives import BTC, DAY, archive, bar
+from tests.support.cli.commands import quorum, refusal
+from tests.support.connectors.models.stubmodel import answer_to, stub_model
+from tests.support.replay.archives import BTC, DAY, archive, bar
+from tests.support.research.arena import InProcess
+from tests.support.research.arena_worlds import closes_of, write_book
 
 CLOSES = np.round(100 * np.cumprod(1 + 0.01 * np.random.default_rng(1).standard_normal(100)), 2).tolist()
 VOTER = f"""
@@ -38,16 +39,6 @@ def vote(q):
     rises = CLOSES[k + 1] > CLOSES[k]
     return dict(action="BUY" if %s else "SELL", confidence=1, reasoning="")
 """
-
-
-class InProcess:
-    """A pool that spares the start of a process."""
-
-    def run(self, work: Callable[[object], object], tasks: Sequence[object]) -> Iterator[tuple[int, object]]:
-        return enumerate(map(work, tasks))
-
-    def close(self) -> None:
-        pass
 
 
 @pytest.fixture(autouse=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from benchmarks.arena import rates, scored
 from quorum.reports.pages.arena import Figure
 from quorum.research.arena import significance
+from tests.support.research.arena_worlds import rates, scored
 
 RANDOM = np.random.default_rng(0)
 MOVES = 0.01 * (RANDOM.standard_t(4, (80, 1)) + RANDOM.standard_t(4, (80, 20)))

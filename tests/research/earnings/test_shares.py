@@ -25,9 +25,9 @@ from quorum.research.earnings.coalitions import _Silencer
 from quorum.research.earnings.shares import earnings_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.schemas.events.verdicts import VerdictGiven
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.replay.test_gateway import book, request
-from tests.research.earnings.planted import FLIPS, MOVES, planted_run
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.replay.gateway import book, request
+from tests.support.research.earnings.planted import FLIPS, MOVES, planted_run
 
 ALL = sum(map(abs, MOVES))
 """Profit of being right every day."""

@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.pinned import pinned
 from quorum.connectors.files.code import read_code
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -38,9 +37,10 @@ from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
-from tests.cli.commands import quorum, refusal
-from tests.integration.session import ARCHIVE, sample_events
-from tests.research.gap.planted import Planted, Played, command
+from tests.support.cli.commands import quorum, refusal
+from tests.support.integration.session import ARCHIVE, sample_events
+from tests.support.pinned import pinned
+from tests.support.research.gap.planted import Planted, Played, command
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.research.gap.session import Compared, on_time
-from tests.agents.builders import BTC, trade
+from tests.support.agents.builders import BTC, trade
 
 
 def test_ticks_with_their_producers_ids_are_known_by_time_and_values() -> None:

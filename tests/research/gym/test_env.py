@@ -16,13 +16,13 @@ from gymnasium.utils.env_checker import check_env, data_equivalence
 
 import quorum
 import quorum.gym
-from benchmarks.pinned import pinned
 from examples.policy import main as train_example
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import QuorumError
-from tests.cli import commands
-from tests.replay.test_actions import STOCK, actions, bars
+from tests.support.cli import commands
+from tests.support.pinned import pinned
+from tests.support.replay.actions import STOCK, actions, bars
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 DISCRETE, CONTINUOUS = "quorum/Trading-v0", "quorum/TradingContinuous-v0"

@@ -11,7 +11,7 @@ import pytest
 from quorum.archive.reader.archive import open_archive
 from quorum.research.learning.data import concepts
 from quorum.storage.book.files import load_book
-from tests.cli.commands import EXAMPLES
+from tests.support.cli.commands import EXAMPLES
 
 
 def expected(prompt: str) -> str:  # noqa: PLR0911 - one per definition

@@ -26,8 +26,8 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from tests.cli.commands import SESSION, quorum, refusal
-from tests.research.learning.examples import example
+from tests.support.cli.commands import SESSION, quorum, refusal
+from tests.support.research.learning.examples import example
 
 RUN = RunDir(SESSION)
 REQUESTS = {request.id: request for request in requests_of(RUN.events("verdict-requests", QuestionAsked)).values()}

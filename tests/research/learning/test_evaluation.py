@@ -9,7 +9,6 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from benchmarks.labelled import confusion, macro_f1
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.models.own.llama import Reading
 from quorum.research.learning.card import Card, read_card, training_software, write_card
@@ -20,8 +19,9 @@ from quorum.research.learning.evaluation.scores import Table
 from quorum.research.learning.evaluation.voters import Ask, Said
 from quorum.research.learning.lora.settings import Check, Settings, batches_of, best_of, should_stop
 from quorum.schemas.events.verdicts import Action
-from tests.cli.commands import quorum, refusal
-from tests.research.learning.examples import example
+from tests.support.cli.commands import quorum, refusal
+from tests.support.connectors.labelled import confusion, macro_f1
+from tests.support.research.learning.examples import example
 
 ACTIONS: tuple[Action, ...] = ("BUY", "SELL", "HOLD", "HOLD")
 CHANCES = {"BUY": 0.5, "SELL": 0.25, "HOLD": 0.25}

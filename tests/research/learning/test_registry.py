@@ -15,7 +15,7 @@ from quorum.research.learning.evaluation.scores import objection
 from quorum.research.learning.lora.settings import Settings, settings_of
 from quorum.schemas.book.rollout import Candidate
 from quorum.storage.book.files import load_book
-from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
 
 @pytest.fixture(autouse=True)

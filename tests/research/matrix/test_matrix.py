@@ -4,97 +4,31 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from decimal import Decimal
-from pathlib import Path
-from typing import Any
 
-import msgspec
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from benchmarks.pinned import pinned
-from benchmarks.stubmodel import stub_model
-from quorum.cli.backtest import matrix as command
 from quorum.display.formats import day, percent
-from quorum.replay.process_pool import Result, Task
 from quorum.research.experiments import runner, worker
-from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
+from quorum.research.experiments.outputs import PAGE, RETURNS, SUMMARY
 from quorum.research.experiments.plan import SEEDED
 from quorum.research.experiments.result_store import Store
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.storage.cassette import read_entries
-from quorum.storage.study import newest_study
-from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.replay.archives import BTC, DAY, archive, bar
-from tests.replay.cassettes import model
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.replay.archives import BTC, DAY
+from tests.support.replay.cassettes import model
+from tests.support.research.lab import BOOK, Lab, lab
 
-BOOK: dict[str, Any] = pinned(
-    {
-        "name": "lab",
-        "archive": "archive",
-        "instruments": [{"id": BTC}],
-        "features": {"ema_fast": 3, "ema_slow": 12},
-        "venue": {"max_volume_pct": None},
-    }
-)
+__all__ = ["lab"]
+
 SIZES = {"risk.order_pct": [1, 5]}
 DAILY = {"method": "walk_forward", "train_days": 1, "test_days": 1}
 SEARCH = {"trials": 12, "parameters": {"risk.order_pct": {"low": 1.0, "high": 9}, "features.ema_fast": [2, 4, 6]}}
-
-
-class Lab:
-    """A folder with a market and a book, and a pool that runs in this process."""
-
-    def __init__(self, root: Path) -> None:
-        self.root, self.out, self.matrix = root, root / "out", root / "matrix.yaml"
-        self.order, self.replayed = 1, 0
-        self.write_market()
-        self.write_book()
-
-    def write_market(self, mirrored: Sequence[int] = ()) -> None:
-        """Write an hour of bars on each of six days."""
-        shutil.rmtree(self.root / "archive", ignore_errors=True)
-        moves = np.random.default_rng(3).normal(0, 0.1, (6, 60)).cumsum(axis=1).round(2)
-        moves[list(mirrored)] *= -1
-        bars = [bar(BTC, minute, 100 + float(move), day) for (day, minute), move in np.ndenumerate(moves)]
-        archive(self.root / "archive", bars=bars)
-
-    def write_book(self, **changes: object) -> None:
-        (self.root / "book.yaml").write_bytes(msgspec.json.encode(BOOK | changes))
-
-    def command(self, **matrix: object) -> list[str | Path]:
-        self.matrix.write_text(json.dumps({"books": ["book.yaml"], "rank_by": "total_return_pct"} | matrix))
-        return ["sweep", self.matrix, "--out", self.out]
-
-    def summary(self, code: int = 0, **matrix: object) -> dict[str, Any]:
-        self.replayed = 0
-        result = quorum(*self.command(**matrix))
-        assert result.code == code, result
-        return dict(json.loads((newest_study(self.out) / SUMMARY).read_text()))
-
-    def replays(self, **matrix: object) -> int:
-        self.summary(0, **matrix)
-        return self.replayed
-
-    def rows(self) -> list[dict[str, Any]]:
-        return list(pq.ParquetFile(self.out / RESULTS).read().to_pylist())
-
-    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result]]:
-        self.replayed += len(tasks)
-        return ((index, work(tasks[index])) for index in range(len(tasks))[:: self.order])
-
-    def close(self) -> None:
-        pass
-
-
-@pytest.fixture
-def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
-    made = Lab(tmp_path)
-    monkeypatch.setattr(command, "pool_of", lambda *_: made)
-    return made
 
 
 @pytest.mark.nightly

@@ -13,7 +13,7 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.targets import TargetsStated
 from quorum.storage.book.files import build_book
 from quorum.storage.log import NoLog
-from tests.replay.archives import BTC, DAY, archive, bar
+from tests.support.replay.archives import BTC, DAY, archive, bar
 
 RULE = """
 from quorum import rule

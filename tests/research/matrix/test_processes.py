@@ -14,14 +14,14 @@ from unittest.mock import patch
 
 import pytest
 
-from benchmarks.experiment import is_under_way, write_matrix
 from quorum.replay.process_pool import LocalPool
 from quorum.replay.settings import Sources
 from quorum.research.experiments import worker
 from quorum.research.experiments.outputs import RESULTS
 from quorum.schemas.errors import QuorumError
-from tests.cli.commands import ROOT, quorum
-from tests.patience import wait_for
+from tests.support.cli.commands import ROOT, quorum
+from tests.support.patience import wait_for
+from tests.support.research.experiment import is_under_way, write_matrix
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.cli.markets import dates, import_bars, write_book
-from tests.research.matrix.test_matrix import Lab, lab
+from tests.support.cli.markets import dates, import_bars, write_book
+from tests.support.research.lab import Lab, lab
 
 pytestmark = pytest.mark.slow
 

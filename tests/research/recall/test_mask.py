@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import stub_model
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.models.own.process import ProcessVoter
 from quorum.connectors.models.prompts import render
@@ -29,11 +28,12 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.storage.rundir import RunDir
 from quorum.streams.models.answer_cache import Recall
-from tests.cli.commands import quorum
-from tests.connectors.models.own import PATIENCE_S, book_with
-from tests.replay.archives import BTC, archive, bar
-from tests.replay.cassettes import book, replay
-from tests.schemas.samples import full
+from tests.support.cli.commands import quorum
+from tests.support.connectors.models.own import PATIENCE_S, book_with
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.replay.archives import BTC, archive, bar
+from tests.support.replay.cassettes import book, replay
+from tests.support.schemas.samples import full
 
 SELL = Opinion(action="SELL", confidence=1.0, reasoning="")
 

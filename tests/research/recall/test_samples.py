@@ -6,10 +6,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import stub_model
 from quorum.agents.consensus.prompt import instruction_of
 from quorum.schemas.codec import encode
-from tests.replay.cassettes import bars, book, record
+from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.replay.cassettes import bars, book, record
 
 
 def test_each_sample_is_asked_once(tmp_path: Path) -> None:

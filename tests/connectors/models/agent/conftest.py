@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from benchmarks.scripted_model import Scripted, scripted
 from quorum.storage.point_in_time import Known
-from tests.connectors.models.agent.rig import market
+from tests.support.connectors.models.agent.rig import market
+from tests.support.connectors.models.scripted_model import Scripted, scripted
 
 
 @pytest.fixture

@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.scripted_model import Scripted
 from quorum.connectors.files.trust import trust
 from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
@@ -24,14 +23,15 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 from quorum.streams.embedded.gateway import Gateway
-from tests.agents.builders import BTC as LIVE_BTC
-from tests.cli.commands import quorum
-from tests.cli.test_own_voters import REPLAY, TEST, _in_an_empty_folder, succeeds, write_book  # noqa: F401
-from tests.connectors.models.agent.rig import book_of
-from tests.connectors.models.asking import AT, question
-from tests.embedded.rig import running
-from tests.patience import wait_for
-from tests.replay.cassettes import bars
+from tests.support.agents.builders import BTC as LIVE_BTC
+from tests.support.cli.commands import quorum
+from tests.support.cli.own_voters import REPLAY, TEST, _in_an_empty_folder, succeeds, write_book  # noqa: F401
+from tests.support.connectors.models.agent.rig import book_of
+from tests.support.connectors.models.asking import AT, question
+from tests.support.connectors.models.scripted_model import Scripted
+from tests.support.embedded.rig import running
+from tests.support.patience import wait_for
+from tests.support.replay.cassettes import bars
 
 pytestmark = pytest.mark.slow
 AGENT = """

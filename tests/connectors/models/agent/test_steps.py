@@ -16,7 +16,6 @@ from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
 from msgspec.structs import replace
 
-from benchmarks.scripted_model import VOTE, Scripted
 from quorum.connectors.models.http_errors import refusal
 from quorum.connectors.voters import Failure, Opinion
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -27,12 +26,13 @@ from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import PORTFOLIO, ToolCalled
 from quorum.storage.point_in_time import Known
-from tests.connectors.models.agent.rig import HELLO, NOW, Gateway, book_of, call
-from tests.connectors.models.asking import KEY, USED_USD, keys, question, settings_of  # noqa: F401
-from tests.connectors.models.own import BUY, voter_of
-from tests.connectors.models.servers import WIRES, Wire, serving
-from tests.patience import wait_for
-from tests.replay.archives import BTC, DAY
+from tests.support.connectors.models.agent.rig import HELLO, NOW, Gateway, book_of, call
+from tests.support.connectors.models.asking import KEY, USED_USD, keys, question, settings_of  # noqa: F401
+from tests.support.connectors.models.own import BUY, voter_of
+from tests.support.connectors.models.scripted_model import VOTE, Scripted
+from tests.support.connectors.models.servers import WIRES, Wire, serving
+from tests.support.patience import wait_for
+from tests.support.replay.archives import BTC, DAY
 
 pytestmark = pytest.mark.slow
 OFFER: Any = [{"type": "function", "function": {"name": "look", "parameters": {"type": "object", "properties": {}}}}]

@@ -1,0 +1,39 @@
+"""Fixtures of a server with a finished run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx2
+import pytest
+
+from tests.support.api.serving import Server, serving
+from tests.support.cli.commands import quorum
+
+
+@pytest.fixture(scope="session")
+def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder of a week of the demo. Tests must not change it."""
+    out = tmp_path_factory.mktemp("served") / "demo"
+    result = quorum("demo", "--days=7", "--bar-min=1", "--fake-news", "--no-flash-crash", f"--out={out}")
+    assert result.code == 0, result
+    return out / "run"
+
+
+@pytest.fixture(scope="module")
+def server(run: Path) -> Iterator[Server]:
+    with serving(run) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def book(server: Server) -> str:
+    """The id of the served run."""
+    return server.sources.all()[0].id
+
+
+@pytest.fixture(scope="module")
+def client(server: Server) -> httpx2.Client:
+    """A program that may read and replay."""
+    return server.client("replay")

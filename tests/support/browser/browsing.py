@@ -1,0 +1,94 @@
+"""Drives the web UI in Chromium, by the roles and names that a screen reader would use."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from urllib.parse import urlencode
+
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect, sync_playwright
+
+from tests.support.patience import PATIENCE_S
+
+CHROMIUM = shutil.which("chromium")
+DISABLED_FEATURES = """
+    WebUIOmniboxPopup WebUIOmniboxAimPopup WebUIOmniboxFullPopup PreloadTopChromeWebUI InitialWebUI WebUIReloadButton
+    AimEnabled AvoidCorsURLLoaderRestartOnRedirect AvoidUnnecessaryBeforeUnloadCheckSync DestroyProfileOnBrowserClose
+    HttpsFirstBalancedModeAutoEnable HttpsUpgrades LensOverlay MediaRouter NetworkTimeServiceQuerying OptimizationHints
+    PaintHolding PreconnectToSearch ThirdPartyStoragePartitioning
+    """.split()
+"""Those in the first line cost 1.5 s per window. The rest is Playwright's own list, which ours replaces."""
+SWITCHES = "--disable-gpu", f"--disable-features={','.join(DISABLED_FEATURES)}"
+DESKTOP, PHONE = ViewportSize(width=1360, height=1000), ViewportSize(width=375, height=800)
+PATIENCE_MS = PATIENCE_S * 1_000
+MARKUP = "<img src=//evil.test/ onerror=alert(1)>"
+HOSTILE, DEFUSED = f"{MARKUP}\u202ex", f"{MARKUP}[U+202E]x"
+"""Text from outside, and how a page must show it."""
+
+
+@contextmanager
+def chromium() -> Iterator[Browser]:
+    """Run the browser. Until the block ends, Playwright keeps an event loop running in this thread."""
+    expect.set_options(timeout=PATIENCE_MS)
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=CHROMIUM, args=SWITCHES, timeout=PATIENCE_MS)
+
+
+def new_page(browser: Browser) -> Page:
+    context = browser.new_context(viewport=DESKTOP, timezone_id="Asia/Tokyo")  # pages must show UTC anyway
+    context.set_default_timeout(PATIENCE_MS)
+    return context.new_page()
+
+
+def visit(page: Page, name: str, **parameters: object) -> None:
+    """Open a page of the UI, and wait until it is drawn."""
+    wait_until_drawn(page)
+    page.evaluate(
+        "hash => new Promise(done => location.hash === hash ? done() : (onhashchange = done, location.hash = hash))",
+        f"#/{name}?{urlencode(parameters)}",
+    )
+    wait_until_drawn(page)
+
+
+def wait_until_drawn(page: Page) -> None:
+    expect(page.locator("main")).to_have_attribute("aria-busy", "false")
+    expect(page.locator("main b[aria-busy]")).to_have_count(0)
+    page.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+
+
+def card(page: Page, name: str) -> Locator:
+    return page.get_by_role("region", name=name, exact=True)
+
+
+def tile(within: Page | Locator, label: str) -> Locator:
+    return within.locator(f".tile:has(dt:text-is('{label}')) .value")
+
+
+def press(within: Page | Locator, name: str) -> None:
+    """Press a button with the keyboard. A click could miss it if a live page moved at that instant."""
+    button = within.get_by_role("button", name=name, exact=True)
+    expect(button).to_be_enabled()
+    button.press("Enter")
+
+
+def let_commands_wait(page: Page, wait_s: float) -> None:
+    page.route(
+        "**/commands",
+        lambda route: route.continue_(post_data={**(route.request.post_data_json or {}), "wait_s": wait_s}),
+    )
+
+
+def assert_accessible(page: Page) -> None:
+    """Check the page with axe, also far from the viewport: dark on a phone, then light on a desktop."""
+    page.locator(".part > *").evaluate_all("all => all.forEach((each) => each.style.contentVisibility = 'visible')")
+    for scheme, size in (("dark", PHONE), ("light", DESKTOP)):
+        page.emulate_media(color_scheme="dark" if scheme == "dark" else "light")
+        page.set_viewport_size(size)
+        expect(page.locator("html")).to_have_attribute("data-theme", scheme)
+        wait_until_drawn(page)
+        violations = Axe().run(page, options={"resultTypes": ["violations"], "preload": False}).response["violations"]
+        serious = [each for each in violations if each["impact"] in ("serious", "critical")]
+        assert [(node["html"], node["failureSummary"]) for each in serious for node in each["nodes"]] == [], page.url
+        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], page.url

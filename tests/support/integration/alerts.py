@@ -1,0 +1,17 @@
+"""Reads the alerts of a cluster."""
+
+from __future__ import annotations
+
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.alerts.events import kind_of
+from quorum.streams.kafka.reading import (
+    read_events,
+)
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import places_of
+
+
+def alerts(kafka: Kafka) -> list[tuple[str, str, str | None]]:
+    found = (x for place in places_of([TOPIC_OF[AlertRaised]]) for x in read_events(kafka, *place, AlertRaised))
+    return [(each.book, each.severity, kind_of(each)) for each in found]

@@ -1,0 +1,15 @@
+"""A book that has closed some trades."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from quorum.agents.common.snapshot import pack, unpack
+from quorum.agents.state.memory import Memory
+from tests.support.agents.lessons import book_of, month, restored
+
+
+def experienced() -> Callable[[], Memory]:
+    """Return a function that builds a memory with a month of trades, for which no test can wait."""
+    saved = pack(restored(book_of(), month()).desk.memory)
+    return lambda: unpack(saved, Memory)

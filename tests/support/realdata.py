@@ -1,0 +1,12 @@
+"""Where tests and benchmarks find recorded market data and texts. The README here names their sources."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+REAL_DATA = Path(os.environ.get("QUORUM_DATA") or Path(__file__).parents[3] / "shared" / "data").resolve()
+BARS = REAL_DATA / "bars"
+
+
+MISSING_DATA = "missing data: "

@@ -1,0 +1,58 @@
+"""Compares a projected state with the state of the desk that made the decisions."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorum.agents.breakers.windows import fall_pct
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.agents.risk.permits import awaiting_person
+from quorum.reports.state import BookState
+from quorum.reports.timeline.run_loader import add_events
+from quorum.reports.timeline.timeline import Timeline
+from tests.support.agents.scene import Scene
+
+
+def assert_equal(state: BookState, desk: Desk) -> None:
+    consensus, breakers = desk.voting.consensus, desk.breakers
+    assert (state.cash, state.equity) == (desk.cash(), desk.equity())
+    assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.listed]
+    assert {each.order.id: (each.order.quantity - each.filled, each.is_canceling) for each in state.orders} == {
+        id: (order.open, order.is_canceling)
+        for each in desk.listed
+        for id, order in (each.orders.working | each.orders.protective).items()
+    }
+    constraints = {desk.book.name: breakers.constraints} | {each.name: each.constraints for each in desk.listed}
+    assert {(each.rule, each.key): (each.until, each.action) for each in state.breakers} == {
+        (name, key): (0 if trip.until == NEVER else trip.until, trip.action)
+        for key, own in constraints.items()
+        for name, trip in own.items()
+        if trip.source == "breaker"
+    }
+    asked = {permit.id for each in desk.listed for permit in awaiting_person(each)}
+    assert {each.id for each in state.confirmations} == asked
+    assert (state.halt is not None) == any(each.source == "operator" for each in breakers.constraints.values())
+    assert state.changed_limits == breakers.changed_limits
+    assert [each.signal for each in state.instruments] == [
+        x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.listed
+    ]
+    assert [each.deadline_at for each in state.questions] == [e.deadline_at for e in consensus.open.values()]
+    if desk.book.breakers.max_drawdown_pct is not None:
+        fall = max(0.0, fall_pct(float(state.equity), breakers.peak))
+        assert state.drawdown_pct == pytest.approx(fall, abs=1e-6)
+
+
+def timeline_of(scene: Scene) -> Timeline:
+    """Return what a scene has logged so far."""
+    timeline = Timeline(scene.desk.book)
+    add_events(timeline, scene.journal + scene.emitted)
+    timeline.last_seq = scene.desk.seq
+    return timeline
+
+
+def daily_profit(desk: Desk) -> float | None:
+    """Return today's profit as the daily-loss breaker measures it; None if the book has no such breaker."""
+    if desk.book.breakers.max_daily_loss_pct is None:
+        return None
+    return float(desk.equity()) - desk.breakers.day_start

@@ -1,0 +1,31 @@
+"""Books that trade real money."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from quorum.schemas.base import venue_of
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.book import Book
+from quorum.testkit.venue.server import Dialect
+from tests.support.pinned import pinned
+
+LIMITS = dict.fromkeys(("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 10**6)
+KEYS = {"QUORUM_VENUE_BINANCE_KEY": Dialect.key, "QUORUM_VENUE_BINANCE_SECRET": Dialect.secret}
+REAL_BOOK: dict[str, Any] = pinned(
+    {
+        "name": "real",
+        "currency": "USDT",
+        "instruments": [{"id": "BTC/USDT@test", "tick_size": "0.01", "shortable": False}],
+        "risk": {"manual_trades": True, "order_quantity": "0.01", "max_order_delay_s": 3600, "max_price_age_s": 3600},
+        "accounts": {"test": {"exchange": "binance", **LIMITS}},
+    }
+)
+
+
+def with_account(book: Book, name: str = "", **settings: object) -> Book:
+    """Return the book with an account at the venue of its first instrument."""
+    account = msgspec.convert({"exchange": "binance", **LIMITS, **settings}, Account)
+    return msgspec.structs.replace(book, name=name or book.name, accounts={venue_of(book.instruments[0].id): account})

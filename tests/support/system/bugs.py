@@ -1,0 +1,166 @@
+"""Bugs to plant in the roles, to show that the simulation finds them.
+
+Each is a patch of one function. It is compiled and swapped in for a run; no file changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from importlib import import_module
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import NamedTuple
+
+from tests.support.system.seams import functions_of
+
+
+class Bug(NamedTuple):
+    role: str
+    """A role that a seed must run to reach the bug."""
+    seed: int
+    """A seed that has found it. The test's search begins there."""
+    module: str
+    right: str
+    wrong: str
+
+
+BUGS = {
+    "resumes-before-fencing": Bug(
+        "sequencer",
+        1,
+        "streams.journal.writer",
+        "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
+        "found, self._resumed_at = self._recover(), None\n"  # without the second defence
+        "        self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return found",
+    ),
+    "new-transactional-id": Bug(
+        "sequencer",
+        1,
+        "streams.journal.writer",
+        "transactional_id(self._partition, number)",
+        'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
+    ),
+    "forgets-ids-at-restart": Bug(
+        "sequencer",
+        1,
+        "streams.journal.sequencer",
+        "self._intake.remember(recalled)",
+        "pass",
+    ),
+    "saves-offset-of-held-input": Bug("sequencer", 4, "streams.journal.inputs", "else x.taken for", "else x.read for"),
+    "drops-held-input": Bug("sequencer", 6, "streams.journal.inputs", "[source.taken for", "[source.read for"),
+    "trusts-wall-clock": Bug(
+        "sequencer", 4, "streams.journal.sequencer", "accept(record, now, latest)", "accept(record, time.time_ns())"
+    ),
+    "reads-uncommitted": Bug("sequencer", 3, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
+    "progress-before-delivery": Bug(
+        "desk", 15, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+    ),
+    "misses-gap": Bug("desk", 0, "streams.desk.worker", "self._has_gaps(by_book)", "False"),
+    "snapshot-ahead-of-state": Bug(
+        "desk", 23, "streams.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
+    ),
+    "applies-redelivered-entry": Bug(
+        "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+    ),
+    "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
+    "forgets-unsent-targets": Bug(
+        "strategy",
+        1,
+        "strategies.host.follower",
+        "self.host.snapshot(), self._state)",
+        "self.host.snapshot(), _State())",
+    ),
+    "strategy-state-ahead": Bug(
+        "strategy", 0, "streams.strategy.worker", "to.save(saved, self.position)", "to.save(saved, self.position + 9)"
+    ),
+    "commits-past-open-request": Bug(
+        "gateway", 8, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
+    ),
+    "forgets-spending": Bug("gateway", 13, "streams.models.call_logs", "            account.budget.apply(call)\n", ""),
+    "calls-before-logging": Bug(
+        "gateway", 7, "streams.models.call_logs", "if isinstance(event, ModelCallStarted):", "if self.failure:"
+    ),
+    "repeats-fills": Bug("executor", 2, "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
+    "takes-repeated-order": Bug(
+        "executor", 0, "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
+    ),
+    "saves-end-of-fills": Bug(
+        "executor",
+        2,
+        "streams.paper.executor",
+        "**self._next_offsets, fills=self._fills_end)",
+        "**self._next_offsets, fills=self._bounds()[PAPER_FILLS][1])",
+    ),
+    "places-before-logging": Bug(
+        "venue",
+        181,
+        "streams.executor.driver",
+        "        if events:\n            self._log.append(events)\n",
+        "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
+        "        if self.unlogged and not self.standby.unsent:\n"
+        "            self._log.append(self.unlogged)\n"
+        "            self.unlogged = []\n",
+    ),
+    "timeout-means-refused": Bug(
+        "venue",
+        28,
+        "streams.executor.driver",
+        "result = m.Failure(str(result) if",
+        "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
+    ),
+    "no-fencing-at-venue": Bug(
+        "venue", 3, "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
+    ),
+    "ignores-plan": Bug(
+        "archiver", 11, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
+    ),
+    "no-seek-after-failure": Bug(
+        "archiver",
+        10,
+        "streams.lake.archiver",
+        "            self._consumer.seek(TopicPartition(*place, done.first))\n",
+        "",
+    ),
+}
+
+
+@contextmanager
+def planted(name: str, bugs: Mapping[str, Bug] = BUGS) -> Iterator[None]:
+    """Run the block with a bug. Raises ValueError if its patch no longer fits the code."""
+    bug = bugs[name]
+    module = import_module(f"quorum.{bug.module}")
+    path = str(module.__file__)
+    source = Path(path).read_text("utf-8")
+    if source.count(bug.right) != 1:
+        raise ValueError(f"bug {name}: {path} must contain {bug.right!r} once; adapt the patch")
+    right, wrong = (
+        dict(_codes(compile(text, path, "exec"))) for text in (source, source.replace(bug.right, bug.wrong))
+    )
+    changed: dict[FunctionType, CodeType] = {
+        function: function.__code__
+        for function in functions_of(module)
+        if _text(right.get(function.__qualname__)) != _text(wrong.get(function.__qualname__))
+    }
+    if len(changed) != 1:
+        raise ValueError(f"bug {name}: changes {len(changed)} functions instead of one; adapt the patch")
+    try:
+        for function in changed:
+            function.__code__ = wrong[function.__qualname__]
+        yield
+    finally:
+        for function, code in changed.items():
+            function.__code__ = code
+
+
+def _codes(code: CodeType) -> Iterator[tuple[str, CodeType]]:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant.co_qualname, constant
+            yield from _codes(constant)
+
+
+def _text(code: object) -> object:
+    """Return what a piece of code does, without its line numbers."""
+    return (code.co_code, code.co_names, [*map(_text, code.co_consts)]) if isinstance(code, CodeType) else code

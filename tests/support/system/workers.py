@@ -1,0 +1,224 @@
+"""The worker processes, their supervisor, and stand-ins for Faust's loop and a strategy's process."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from typing import Any, Generic, TypeVar, cast
+
+from confluent_kafka import KafkaException, Message, TopicPartition
+from faust.types import TP
+
+from quorum.connectors.store.protocol import Store
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas import base
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
+from quorum.schemas.topics import JOURNAL
+from quorum.strategies.host.follower import Follower
+from quorum.streams.desk.app import DeskAgent
+from quorum.streams.executor.worker import VenueExecutor
+from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.journal.registry import Registry
+from quorum.streams.kafka.records import JournalRecord
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.lake.archiver import Archiver
+from quorum.streams.live import ROLES, Worker
+from quorum.streams.monitoring.health import Health
+from quorum.streams.shutdown import END_S
+from quorum.streams.strategy.app import StrategyAgent
+from quorum.streams.strategy.process import ProcessLostError
+from tests.support.system.kafka.broker import Broker
+from tests.support.system.kafka.consumer import Consumer
+from tests.support.system.kernel import Kernel, Process, Task, WrongStart
+from tests.support.system.outside import Errors
+from tests.support.system.plan import VENUE, Plan
+from tests.support.system.threads import Event, Time
+
+A = TypeVar("A", DeskAgent, StrategyAgent)
+KAFKA = Kafka(bootstrap="simulated")
+COMMIT_EVERY_S, MAX_RECORDS = 1.0, 50
+"""As in `streams.desk.app.make_app`."""
+MAX_SKEW_AT_START_NS = 30 * NS_PER_S
+"""A worker cannot know that it has started with a wrong clock, and may need twice the error to recover."""
+
+
+class Machine:
+    """Runs one worker, and restarts it whenever it ends."""
+
+    def __init__(
+        self,
+        name: str,
+        roles: Sequence[str],
+        kernel: Kernel,
+        plan: Plan,
+        connect: Callable[[SteadyClock], Venue],
+        store: Store,
+    ) -> None:
+        self.name, self.roles = name, roles
+        self._kernel, self._plan, self._connect, self._store = kernel, plan, connect, store
+        self.is_retired = False
+        self.process = Process(name)
+        self._start(None)
+
+    def terminate(self) -> None:
+        """Send SIGTERM."""
+        self._stopping.set()
+        self._kernel.at(self._kernel.after(END_S), self._kernel.kill, self.process)
+
+    def _start(self, _: None) -> None:
+        before, self.process = self.process, self._kernel.process(self.name)
+        self.process.cut_until, self.process.on_exit = before.cut_until, self._on_exit
+        self.process.skew = before.skew if abs(before.skew) <= MAX_SKEW_AT_START_NS else 0
+        self.process.skewed_until = before.skewed_until
+        if self.process.skew:
+            start = WrongStart(self.roles, self.process.skew, self._kernel.now, before.skewed_until)
+            self._kernel.wrong_starts.append(start)
+        self._stopping = Event(self._kernel)
+        Task(self._kernel, self.process, "main", self._main)
+
+    def _on_exit(self) -> None:
+        kernel = self._kernel
+        kernel.note(self.name, "has exited")
+        if not self.is_retired:
+            kernel.at(kernel.after(kernel.rng.choice([0.5, 2, 15]) * kernel.random()), self._start)
+
+    def _main(self) -> None:
+        kernel, plan, stopping = self._kernel, self._plan, cast("threading.Event", self._stopping)
+        kernel.note(self.name, "starts")
+        health, name = Health(self.name, Time(kernel).monotonic), self.name if plan.has_names else ""
+
+        def archiver() -> Archiver:
+            return Archiver(
+                KAFKA, self._store, health=health, topics=plan.archived, every_s=plan.segment_s, worker=name
+            )
+
+        try:
+            if "venue" in self.roles:
+                book = next(book for book in plan.books if book.accounts)
+                clock = SteadyClock()
+                VenueExecutor(KAFKA, book, VENUE, self._connect(clock), health, clock, "secret").run(stopping)
+            else:
+                roles, extra = [role for role in ROLES if role in self.roles], {"archiver": archiver}
+                extra_roles = extra if "archiver" in self.roles else {}
+                Worker(KAFKA, Registry(KafkaLog(KAFKA)), roles, health, name=name, extra_roles=extra_roles).run(
+                    stopping
+                )
+        except ReplacedError as error:
+            self.is_retired = True
+            kernel.note(self.name, str(error), "venue executor gave way to another")
+        except QuorumError as error:
+            kernel.note(self.name, str(error), "worker could not start")
+        kernel.kill(kernel.alive())
+
+
+class FaustLoop(Generic[A]):
+    """Stands in for a `FaustPart`: Faust needs a real event loop and real sockets.
+
+    Like Faust, it passes each partition's fetch to the real agent, commits once a second, goes back to the
+    committed offsets after every rebalance, and ends if the agent raises.
+    """
+
+    def __init__(self, broker: Broker, agent: A, member: dict[str, Any]) -> None:
+        self._kernel = broker.kernel
+        self._agent: A = agent
+        self._consumer = Consumer(broker, member)
+        self._assigned: list[int] = []
+        self._processed: dict[int, int] = {}
+        self._newest: dict[int, int] = {}
+        self._crash = ""
+
+    def run(self, stopping: threading.Event) -> None:
+        consumer: Consumer = self._consumer
+        commit_at = 0
+        consumer.subscribe([JOURNAL], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke)
+        try:
+            while not stopping.is_set():
+                if self._crash:
+                    raise KafkaError(self._crash)
+                first = consumer.poll(COMMIT_EVERY_S)
+                self._process([] if first is None else [first, *consumer.consume(MAX_RECORDS - 1, 0)])
+                if self._processed and self._kernel.now >= commit_at:
+                    consumer.commit(offsets=[TopicPartition(JOURNAL, *each) for each in self._processed.items()])
+                    self._processed, commit_at = {}, self._kernel.after(COMMIT_EVERY_S)
+        finally:
+            consumer.close()
+        self._agent.save()
+
+    def _process(self, messages: list[Message]) -> None:
+        fetched: dict[int, list[JournalRecord]] = {}
+        for message in messages:
+            if (error := message.error()) is not None:
+                raise KafkaException(error)
+            partition, offset = cast("int", message.partition()), cast("int", message.offset())
+            self._kernel.counts["journal record redelivered"] += offset <= self._newest.get(partition, -1)
+            self._newest[partition] = max(offset, self._newest.get(partition, -1))
+            fetched.setdefault(partition, []).append(JournalRecord.of(message))
+        for partition, records in fetched.items():
+            needed = self._agent.process(partition, records)
+            self._processed[partition] = records[-1].offset + 1
+            if needed > self._processed[partition] and partition in self._assigned:
+                self._consumer.seek(TopicPartition(JOURNAL, partition, needed))
+
+    def _on_assign(self, _: Any, places: list[TopicPartition]) -> None:
+        self._rewind([*self._assigned, *(place.partition for place in places)])
+
+    def _on_revoke(self, _: Any, places: list[TopicPartition]) -> None:
+        self._rewind([n for n in self._assigned if n not in {place.partition for place in places}])
+
+    def _rewind(self, assigned: list[int]) -> None:
+        self._assigned, self._processed = assigned, {}
+        self._consumer.assign([TopicPartition(JOURNAL, n) for n in assigned])
+
+
+class DeskLoop(FaustLoop[DeskAgent]):
+    def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
+        super().__init__(broker, DeskAgent(kafka, (), clock), kafka.member("desk", name, "earliest"))
+
+    def next_offsets(self) -> dict[int, int | None]:
+        desks = self._agent.partitions
+        return {n: desks[n].offset if n in desks else None for n in self._assigned}
+
+    def restart(self, reason: str) -> None:
+        if self._agent.is_idle:
+            self._crash = reason
+
+
+class StrategyLoop(FaustLoop[StrategyAgent]):
+    def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
+        super().__init__(broker, StrategyAgent(kafka, clock), kafka.member("strategy", name, "earliest"))
+
+    def run(self, stopping: threading.Event) -> None:
+        with closing(self._agent):
+            super().run(stopping)
+
+    def _rewind(self, assigned: list[int]) -> None:
+        super()._rewind(assigned)
+        with suppress(StopIteration):  # the coroutine awaits nothing
+            self._agent.on_assigned(None, {TP(JOURNAL, n) for n in assigned}).send(None)
+
+
+class StrategyProcess(Follower):
+    """Stands in for the child process of a user's strategy. It may be slow, and may die before it answers."""
+
+    code = ""
+
+    def __init__(self, kernel: Kernel, errors: Errors, name: str, _banned: Mapping[str, str]) -> None:
+        super().__init__(name)
+        self._kernel, self._errors, self._is_killed = kernel, errors, False
+
+    def answers(self, now: int) -> list[base.Event]:
+        self._kernel.point("strategy call")
+        symptom = self._errors.draw("strategy errors", "strategy is slow", "strategy process dies")
+        if symptom == "strategy is slow":
+            self._kernel.sleep(self._kernel.rng.uniform(0.1, 5))
+        if self._is_killed or symptom == "strategy process dies":
+            raise ProcessLostError("was killed")
+        return super().answers(now)
+
+    def kill(self) -> None:
+        self._is_killed = True
+
+    close = kill

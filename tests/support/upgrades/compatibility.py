@@ -1,0 +1,124 @@
+"""Checks, without a broker, that the current code reads and continues what a release has written.
+
+msgspec ignores unknown fields in a state and fills in missing ones, so a renamed field loses its value without an
+error. That is why these checks compare states, and do not just load them.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TypeVar
+
+import msgspec
+
+from quorum.archive.lake.kafka_record import KafkaRecord
+from quorum.replay.audit.run import audit
+from quorum.schemas.base import Event
+from quorum.schemas.codec import decode, encode
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.operations import JournalProcessed, StateSaved
+from quorum.schemas.events.targets import StrategyFailed
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
+from quorum.strategies.host.follower import Follower
+from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.kafka.wire import unpack
+from quorum.streams.paper.account import PaperBook
+from quorum.streams.strategy.worker import HostedBook
+from tests.support.upgrades.recordings import Recording
+
+E = TypeVar("E", bound=Event)
+
+
+def incompatibilities(recording: Recording) -> Iterator[str]:
+    """Yield a sentence for each way in which the current code fails a release's recording."""
+    events: dict[str, list[Event]] = {}
+    for topic, records in recording.records().items():
+        try:
+            events[topic] = list(_decoded(records))
+        except QuorumError as error:
+            yield f"topic {topic}: {error}"
+            return
+    for run in recording.runs:
+        book = run.name
+        if load_book(recording.folder / f"{book}.yaml") != RunDir(run).book():
+            yield f"{book}: its unchanged file now has other settings, so `quorum live` would change the running book"
+        try:
+            audit(run)
+        except QuorumError as error:
+            yield f"{book}: the audit fails: {error}"
+        yield from _desk(book, events)
+        yield from _strategy(book, events)
+        yield from _paper_account(book, _of(book, events[ACCOUNTS], StateSaved))
+
+
+def _decoded(records: Sequence[KafkaRecord]) -> Iterator[Event]:
+    for line in (line for record in records for line in unpack(record.value or b"")):
+        event = decode(line)
+        if encode(event) != line:
+            raise QuorumError(f"{type(event).__name__} is now written differently, which changes the log's hash")
+        yield event
+
+
+def _of(book: str, events: Sequence[Event], kind: type[E]) -> list[E]:
+    return [event for event in events if isinstance(event, kind) and event.book == book]
+
+
+def _desk(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
+    """Continue from every snapshot, as after a crash: orders that the release has sent must come out again."""
+    last = [each for each in _of(book, events[PROGRESS], JournalProcessed) if each.key == book][-1]
+    journal = [entry for entry in _of(book, events[JOURNAL], Event) if entry.seq <= last.seq]
+    rebuilt = BookHost(book)
+    for saved in _of(book, events[SNAPSHOTS], StateSaved):
+        host, where = BookHost(book), f"{book}: the desk's snapshot at entry {saved.seq}"
+        if not host.restore(saved):
+            yield f"{where} cannot be read"
+            continue
+        rebuilt.feed(journal[: saved.seq])
+        if host.running.snapshot() != rebuilt.running.snapshot():
+            yield f"{where} is not the state that the journal leads to"
+        host.feed(journal)
+        if host.failure or host.processed().id != last.id:
+            yield f"{where} leads to other events than the release emitted: {host.failure}"
+
+
+def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
+    """Continue from every state: the strategy must arrive at the targets that the journal has."""
+    journal = _of(book, events[JOURNAL], Event)
+    for saved in _of(book, events[STRATEGY_STATES], StateSaved):
+        follower, where = Follower(book), f"{book}: the strategy's state at entry {saved.seq}"
+        if not HostedBook(book, follower).restore(saved):
+            yield f"{where} cannot be read"
+            continue
+        follower.feed(journal)
+        for failure in _of(book, follower.answers(journal[-1].observed_at), StrategyFailed):
+            yield f"{where} fails: {failure.error}"
+
+
+def _paper_account(book: str, snapshots: Sequence[StateSaved]) -> Iterator[str]:
+    for saved in snapshots:
+        account, where = PaperBook(book, is_live=True), f"{book}: the paper account at entry {saved.seq}"
+        if not account.restore(saved):
+            yield f"{where} cannot be read"
+            continue
+        before, after = (_plain(each) for each in (saved, account.saved(account.offsets)))
+        yield from (f"{where} loses {path}" for path in _lost(before, after, "state"))
+
+
+def _plain(saved: StateSaved) -> object:
+    """Return a paper account as plain values. Its settings are left out, because a release may add to them."""
+    state = msgspec.msgpack.decode(zlib.decompress(saved.state))
+    return state | {"settings": "", "exchange": msgspec.msgpack.decode(state["exchange"])}
+
+
+def _lost(before: object, after: object, path: str) -> Iterator[str]:
+    """Yield the path of each value in `before` that `after` lacks. `after` may have more."""
+    if isinstance(before, list) and isinstance(after, list):
+        before, after = dict(enumerate(before)), dict(enumerate(after))
+    if isinstance(before, dict) and isinstance(after, dict):
+        for key, value in before.items():
+            yield from _lost(value, after[key], f"{path}.{key}") if key in after else [f"{path}.{key}"]
+    elif before != after:
+        yield path

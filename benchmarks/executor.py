@@ -21,7 +21,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=5000, help="number of sessions")
     parser.add_argument("--first", type=int, default=0, help="seed of the first")
-    parser.add_argument("--exits", action="store_true", help="also move stops, take profits in parts and add")
+    parser.add_argument("--exits", action="store_true", help="also move stops, and close positions on time")
     parser.add_argument("--collars", action="store_true", help="send entries as limit orders at a price collar")
     parser.add_argument("--others", action="store_true", help="the owner uses the account, the venue changes rules")
     parser.add_argument("--ladders", action="store_true", help="trade rules that ask for every kind of order")

@@ -37,7 +37,9 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     assert [each.signal for each in state.instruments] == [
         x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.listed
     ]
-    assert [each.deadline_at for each in state.questions] == [e.deadline_at for e in consensus.open.values()]
+    deadlines = [each.deadline_at for each in consensus.open.values()]
+    deadlines += [each.deadline_at for each in desk.voting.screen.asked.values()]
+    assert sorted(each.deadline_at for each in state.questions) == sorted(deadlines)
     if desk.book.breakers.max_drawdown_pct is not None:
         fall = max(0.0, fall_pct(float(state.equity), breakers.peak))
         assert state.drawdown_pct == pytest.approx(fall, abs=1e-6)

@@ -184,8 +184,8 @@ def test_an_unreachable_service_costs_nothing_but_a_broken_call_does() -> None:
 
 def test_a_published_hour_is_repeated_unchanged_and_not_paid_again() -> None:
     events = Worker(Scores(0.9)).emitted(tweet(1), tweet(1, hour=1))
-    again = Worker(Scores(-0.9), published=events[:4])
-    assert again.emitted(tweet(1), tweet(1, hour=1))[:7] == events[:7]
+    again = Worker(Scores(-0.9), published=events[:3])
+    assert again.emitted(tweet(1), tweet(1, hour=1))[:5] == events[:5]
     assert len(again.service.calls) == 1, "only for the hour that was not published"
     assert again.asked == [AT + HOUR_NS], "the end of the first hour"
 

@@ -42,6 +42,12 @@ class NoIntents(Intents):
         """Ignore the event."""
 
 
+def _signal_of(book: Book, name: str) -> str:
+    """Return the instrument whose prices decide another's position: with routing, the first of the same symbol."""
+    symbol = name.partition("@")[0]
+    return next(x.id for x in book.instruments if x.id.partition("@")[0] == symbol) if book.execution.route else name
+
+
 class ChangeChecker(Checker):
     """Checker of a run whose settings change."""
 
@@ -122,6 +128,8 @@ class ChangeChecker(Checker):
                 return f"{before.id} is held or ordered"
             if held % after.lot_size or before.lot_size % after.lot_size:
                 return f"{before.id} is held or ordered in other lots"
+            if _signal_of(self.book, before.id) != _signal_of(book, before.id):
+                return f"{before.id} is held or ordered on another listing's signal"
         return ""
 
     def _on_requested(self, request: BookChangeRequested) -> None:

@@ -47,7 +47,9 @@ serve: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Ex
 test: .venv/.ready ## Run the quick tests; WORKERS=0 runs them in one process
 	@QUORUM_TIER=quick $(PYTEST)
 
+# One process more than cores, because some of these tests wait for other processes.
 .PHONY: test-standard
+test-standard: WORKERS = $(shell expr $(CORES) + 1)
 test-standard: .venv/.ready #: Run the other tests that need no server
 	@$(TIER) $(PYTEST) $(SLOWEST) --servers=without
 

@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from benchmarks.accuracy import SETS, Found, drawn, readers
 from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
 from tests.support.connectors.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
-from tests.support.tiers import sampled
 
 
 def test_macro_f1_is_the_mean_of_the_three_classes() -> None:
@@ -37,7 +36,8 @@ def test_about_a_fifth_of_the_headlines_is_held_out(shared_data: Callable[[str],
     assert 0.15 < held / len(texts) < 0.25
 
 
-@pytest.mark.parametrize("name", sampled(SETS, 3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("name", SETS)
 def test_finance_beats_plain_vader(name: str, shared_data: Callable[[str], Path]) -> None:
     shared_data("sentiment")
     texts = SETS[name]()

@@ -43,6 +43,7 @@ def test_ladders_survive_them_too() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BUGS)
+@pytest.mark.sample(3)
 def test_each_planted_bug_is_found(name: str) -> None:
     """The known seed is usually enough. If a change to a role has shifted its course, the next ones are tried."""
     first = BUGS[name].seed

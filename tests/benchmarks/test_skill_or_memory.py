@@ -115,6 +115,7 @@ def test_a_sign_of_recall_needs_more_evidence_than_a_single_figure() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:
     known = {CLOSES[k]: CLOSES[k + 1] - CLOSES[k] for k in range(299)}
     sides = {"memory": "NEXT.get(q.price.close, coin)", "skill": "q.price.return_since_ask", "unclear": "coin"}

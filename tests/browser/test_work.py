@@ -23,7 +23,6 @@ from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, 
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.cli.tickers import sources
 from tests.support.patience import wait_for
-from tests.support.tiers import sampled
 
 FILE = "text => { const data = new DataTransfer(); data.items.add(new File([text], 'TOY.csv')); return data; }"
 
@@ -307,7 +306,8 @@ class Held:
             response.finished()
 
 
-@pytest.mark.parametrize("change", sampled(["base", "link", "drop", "rule", "setting", "reset", "run"], every=3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("change", ["base", "link", "drop", "rule", "setting", "reset", "run"])
 def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) -> None:
     shutil.copy("toy.yaml", "two.yaml")
     if change == "run":

@@ -11,7 +11,6 @@ import pytest
 from quorum.replay.provenance import this_provenance
 from tests.support.cli.commands import EXAMPLES, SESSION, quorum, refusal
 from tests.support.cli.markets import dates, import_text, write_book
-from tests.support.tiers import sampled
 
 
 @pytest.fixture
@@ -104,7 +103,8 @@ def test_rejects_a_run_with_a_missing_or_truncated_file(copy: Path) -> None:
     assert refusal(*args).startswith(f"{copy / 'book.json'}: not a valid book")
 
 
-@pytest.mark.parametrize("name", sampled(["pair", "btc"], 2))
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("name", ["pair", "btc"])
 @pytest.mark.slow
 def test_audit_takes_the_replay_options_from_the_run(name: str, tmp_path: Path) -> None:
     book, span = EXAMPLES / f"{name}.yaml", ("--from", "2024-01-01T06", "--to", "2024-01-01T20")

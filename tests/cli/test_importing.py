@@ -17,7 +17,6 @@ from quorum.archive.importers.report import Report
 from quorum.cli.main import app
 from quorum.schemas.errors import ArchiveError, QuorumError
 from tests.support.connectors.importers.files import bar_lines, contents, rows, text_file
-from tests.support.tiers import sampled
 
 LATER = 1_500_000_600
 LENIENT = "--max-lost-pct", "100"
@@ -193,7 +192,8 @@ def test_warns_of_files_with_different_bar_lengths_or_overlapping_rows(tmp_path:
     assert "{file}/USD@venue" in result.stderr
 
 
-@pytest.mark.parametrize("command", sampled(COMMANDS, 3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.slow
 def test_commands_in_the_import_guide_work_on_real_data(
     shared_data: Callable[[str], Path], tmp_path: Path, command: str

@@ -14,7 +14,6 @@ from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_trusted
 from quorum.storage.book.files import load_book
 from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
-from tests.support.tiers import sampled
 
 PAGE = (ROOT / "docs" / "guides/strategies.md").read_text()
 RULES = [
@@ -38,7 +37,8 @@ def replay(span: tuple[str, str] = SPAN) -> dict[str, object]:
     return dict(json.loads(result.out))
 
 
-@pytest.mark.parametrize("number", sampled(range(len(RULES)), 2))
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("number", range(len(RULES)))
 @pytest.mark.slow
 def test_every_documented_rule_trades_and_passes_its_audit(number: int) -> None:
     Path("rsi.py").write_text(RULES[number])

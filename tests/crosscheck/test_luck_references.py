@@ -9,7 +9,6 @@ import pytest
 from quorum.reports.luck import selection, sharpe
 from quorum.reports.measures.bootstrap import sum_interval
 from quorum.research import splits
-from tests.support.tiers import sampled
 
 arch, jsharpe, stats, skfolio = (
     pytest.importorskip(name, reason=f"{name} is installed by `make crosscheck`")
@@ -35,7 +34,8 @@ def test_sharpe_ratios(seed: int) -> None:
     assert jsharpe.expected_maximum_sharpe_ratio(70, 1 / sharpe.minimum_backtest_years(70, 1.5)) == pytest.approx(1.5)
 
 
-@pytest.mark.parametrize("seed", sampled(range(5), 4))
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("seed", range(5))
 def test_superior_predictive_ability(seed: int) -> None:
     """The statistic of arch is not studentized, so it gets losses that are already divided by their standard error."""
     gains = np.random.default_rng(seed).standard_t(5, (512, 12)) + np.linspace(-0.3, 0.08, 12)

@@ -16,7 +16,6 @@ from quorum.agents.executor.trades import on_funding
 from quorum.schemas.venue import FundingReport
 from tests.support.executor.simulation import Session
 from tests.support.executor.world import Topics
-from tests.support.tiers import sampled
 
 
 def _book_all_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:
@@ -46,6 +45,7 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
 
 
 @pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("first", range(0, 100, 25))
 def test_sessions_keep_every_invariant(first: int) -> None:
     counts: Counter[str] = Counter()
@@ -86,7 +86,8 @@ def test_a_seed_always_writes_the_same_log() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sampled(MUTATIONS, every=len(MUTATIONS)))
+@pytest.mark.sample(len(MUTATIONS))
+@pytest.mark.parametrize("name", MUTATIONS)
 def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTATIONS[name](monkeypatch)
     with pytest.raises(AssertionError):  # noqa: PT012

@@ -31,7 +31,6 @@ from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
 from tests.support.agents.builders import clock, make_input
 from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish
 from tests.support.patience import PATIENCE_S
-from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("desk")
 
@@ -131,9 +130,8 @@ def test_a_restarted_desk_resends_nothing_covered_by_its_progress(kafka: Kafka) 
     assert outputs(kafka) == before
 
 
-@pytest.mark.parametrize(
-    "other", sampled(["another version", "an older version", "damaged", "another journal"], every=3)
-)
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("other", ["another version", "an older version", "damaged", "another journal"])
 def test_a_desk_resends_all_outputs_if_the_progress_record_differs(kafka: Kafka, other: str) -> None:
     publish(kafka, HISTORY, 4)
     process_all(kafka)

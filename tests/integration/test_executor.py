@@ -27,7 +27,6 @@ from tests.support.integration.executor import canonical, fills, publish, recrea
 from tests.support.integration.fault_kinds import limit_snapshots
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.streams.papers import History, replayed
-from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("executor")
 
@@ -151,7 +150,8 @@ def test_a_fill_waits_for_its_time_across_a_restart(kafka: Kafka, history: Histo
     assert canonical(fills(kafka, partition)) == canonical(history.answers)
 
 
-@pytest.mark.parametrize("topic", sampled([ORDERS, PROGRESS, PAPER_FILLS], every=2))
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("topic", [ORDERS, PROGRESS, PAPER_FILLS])
 def test_a_recreated_topic_causes_no_lost_or_repeated_fills(
     kafka: Kafka, history: History, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

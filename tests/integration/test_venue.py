@@ -46,7 +46,6 @@ from tests.support.integration.venues import as_desk, trading
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.schemas.samples import sparse
 from tests.support.streams.accounts import KEYS, with_account
-from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.topics_of("venue")
 
@@ -137,7 +136,8 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     assert history(kafka, "real")[0] == [accepted]
 
 
-@pytest.mark.parametrize("order", sampled(["unknown", "of another instrument", "ended"], every=3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("order", ["unknown", "of another instrument", "ended"])
 def test_a_placement_of_no_open_order_is_reported_once_and_left_out(kafka: Kafka, order: str) -> None:
     as_desk(kafka, BOOK, OrderRequested)
     (request,) = history(kafka, "real").events

@@ -26,7 +26,6 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import load_book, read_settings
 from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import EXAMPLES, quorum
-from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
@@ -107,6 +106,7 @@ def test_no_change_shows_no_difference_on_real_data(shared_data: Callable[[str],
         ("text.max_age_s", 1, "NewsVetted type"),
     ],
 )
+@pytest.mark.sample(3)
 def test_a_planted_setting_shows_where_it_first_acts(
     run: Path, tmp_path: Path, setting: str, value: object, expected: str
 ) -> None:
@@ -136,7 +136,8 @@ CHANGES: dict[str, list[Any]] = {
 }
 
 
-@pytest.mark.parametrize("seed", sampled(range(40), every=8))
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("seed", range(40))
 def test_a_what_if_equals_a_replay_from_scratch(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     draw, end_ns = Random(seed), JANUARY_3 - 36 * 3_600 * 10**9
     book = book_with(read_settings(EXAMPLES / "btc.yaml"), {path: draw.choice(BOOKS[path]) for path in BOOKS})

@@ -25,7 +25,6 @@ from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import build_book
 from quorum.strategies.library import library
 from tests.support.pinned import pinned
-from tests.support.tiers import sampled
 
 NAME, ROWS, BOOKS = "X/USD@test", 120, 25
 BOOK: dict[str, Any] = pinned(
@@ -72,7 +71,8 @@ def market(folder: Path, seed: int, bar_min: int = 1, volume: float = 1e5) -> So
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled(range(200), every=25))
+@pytest.mark.sample(25)
+@pytest.mark.parametrize("seed", range(200))
 def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) -> None:
     choose = Random(seed).choice
     bar_min, taken = choose([1, 1, 60, 1_440]), 0
@@ -88,7 +88,8 @@ def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled(range(72), every=5))
+@pytest.mark.sample(5)
+@pytest.mark.parametrize("seed", range(72))
 def test_signals_on_fitted_books_have_the_outcome_of_the_core(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,7 +27,6 @@ from tests.support.simulation.harness import (
 )
 from tests.support.simulation.hostile import scenario_of
 from tests.support.simulation.options import scenario_with
-from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
@@ -60,7 +59,8 @@ def test_the_seeds_cover_refused_changes_cancels_and_closing_instruments() -> No
     assert any(order.order_type == "limit" for order in orders), "an own rule trades"
 
 
-@pytest.mark.parametrize("seed", sampled(SEEDS, 2))
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("seed", SEEDS)
 def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_events(seed: int) -> None:
     simulated = with_changes(seed)
     random = Random(seed)
@@ -107,7 +107,8 @@ def _described(event: Event) -> str:
     return str({name: value for name, value in fields.items() if name not in IDS})
 
 
-@pytest.mark.parametrize("seed", sampled([0, 10], 2))
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("seed", [0, 10])
 def test_the_order_of_instruments_changes_no_decision(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(scenario_of(seed).book.instruments) > 1
     decisions = decided(seed, "one", monkeypatch)

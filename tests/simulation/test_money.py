@@ -18,7 +18,6 @@ from tests.support.simulation.checker import violations
 from tests.support.simulation.harness import INPUTS, run, run_of
 from tests.support.simulation.options import scenario_with
 from tests.support.streams.papers import LiveOrder, progress_of
-from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +30,8 @@ def test_exchanged_cash_breaks_no_invariant(seed: int) -> None:
     assert any(getattr(each, "entry_rate", None) for each in finished.events)
 
 
-@pytest.mark.parametrize("seed", sampled(range(8), 3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("seed", range(8))
 def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int) -> None:
     finished = run(scenario_with(seed, "currencies costs" if seed % 3 else "odd-prices currencies costs"))
     book, events = finished.scenario.book, [each for each in finished.events if each.book]

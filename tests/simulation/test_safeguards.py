@@ -48,7 +48,7 @@ BUGS = {
     "a backlog is traded": Bug("step.is_current", lambda *_: True, "entry on a backlog"),
     "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
     "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
-    "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=18),
+    "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=70),
     "nobody is asked": Bug("risk.permits.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
     "a stop widens unasked": Bug("risk.reviews.allows_wider_stop", lambda *_: True, "exits", "ladders"),
     "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolio", 3),

@@ -17,11 +17,11 @@ from tests.support.simulation.checker import violations
 from tests.support.simulation.harness import run
 from tests.support.simulation.hostile import Run, frame_of, rows_of, scenario_of
 from tests.support.simulation.portfolios import with_portfolio
-from tests.support.tiers import sampled
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 
-CASES = sampled(range(12), 4)
+CASES = sized(range(0, 12, 4), nightly=range(12))
 
 
 @cache

@@ -28,7 +28,6 @@ from tests.support.agents.scene import all_of, only
 from tests.support.replay.market import engine_of
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.rules import FREE, rule_book, rule_file
-from tests.support.tiers import sampled
 
 GRID = """
     step = round(held.fraction * 4)
@@ -341,7 +340,8 @@ def by_hand(closes: list[int], answers: list[dict[str, float] | None]) -> str:
     return " ".join(found)
 
 
-@pytest.mark.parametrize("seed", sampled(range(60), 3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("seed", range(60))
 def test_random_answers_fill_as_they_would_by_hand(seed: int) -> None:
     closes, answers = random_rule(seed)
     wants = [
@@ -363,7 +363,8 @@ def random_ladders(random: Random, closes: list[int]) -> Iterator[list[dict[str,
         yield wants if random.random() < 0.7 else []
 
 
-@pytest.mark.parametrize("seed", sampled(range(25), 3))
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("seed", range(25))
 def test_no_position_outlasts_the_stop_that_its_rule_has_returned(seed: int) -> None:
     """A stop is certain if its Want needs no price, or is the only entry. Any other Want may have widened it."""
     random, closes = Random(seed), [close - n for n, close in enumerate(random_rule(seed)[0])]

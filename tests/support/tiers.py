@@ -13,7 +13,8 @@ SeaweedFS do not compete with tests which compute. A test's folder and fixtures 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from inspect import getfile
 from itertools import combinations, product
 from pathlib import Path
@@ -35,7 +36,19 @@ MIXED_FILES = {
     TESTS / "tutorials" / "test_tutorials.py",
 }
 """The other files with tests that use a server. A run with servers imports no more, and one without checks the list."""
-LONGEST_FILES = {TESTS / "integration" / "test_failover.py", TESTS / "test_front_page.py"}
+LONGEST_FILES = {
+    TESTS / name
+    for name in (
+        "embedded/test_paper.py",
+        "integration/test_api_attacks.py",
+        "integration/test_control.py",
+        "integration/test_failover.py",
+        "integration/test_lost_fills.py",
+        "simulation/test_hostile.py",
+        "test_front_page.py",
+        "tutorials/test_tutorials.py",
+    )
+}
 QUICK_PATTERNS = [line for line in (TESTS / "quick.txt").read_text("utf-8").splitlines() if line and line[0] != "#"]
 QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern)}
 
@@ -43,11 +56,6 @@ QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern
 def sized(usual: T, *, nightly: T) -> T:
     """Return how many seeds, examples or rows a test uses in this tier."""
     return nightly if TIER == "nightly" else usual
-
-
-def sampled(cases: Iterable[Any], every: int) -> list[Any]:
-    """Return one-value parameters of which only the first and each `every`-th run outside the nightly tier."""
-    return [pytest.param(case, marks=pytest.mark.nightly if n % every else ()) for n, case in enumerate(cases)]
 
 
 def all_pairs(axes: Mapping[str, Sequence[Any]]) -> pytest.MarkDecorator:
@@ -111,6 +119,7 @@ def pytest_configure(config: pytest.Config) -> None:
         if not any(TESTS.glob(pattern)):
             raise pytest.UsageError(f"tests/quick.txt: {pattern} matches no file; correct or remove that line")
     config.addinivalue_line("markers", "slow: needs another process or many seconds, so `make test` leaves it out")
+    config.addinivalue_line("markers", "sample(n): all but each n-th case run only in `make nightly`")
     config.addinivalue_line("markers", "nightly: runs only in `make nightly`")
     config.addinivalue_line("markers", "topics_of(*roles): the fixture `kafka` creates only these roles' topics")
 
@@ -131,6 +140,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keep the tests of this run, and start with the longest files, so that the processes finish together."""
+    _mark_unsampled(items)
     if TIER in ("quick", "standard"):
         items[:] = [item for item in items if tier_of(item) == TIER]
     if config.option.servers == "only":
@@ -138,6 +148,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.option.servers == "without":
         items[:] = [item for item in items if not uses_server(item)]
     items.sort(key=lambda item: item.path not in LONGEST_FILES)
+
+
+def _mark_unsampled(items: list[pytest.Item]) -> None:
+    """Leave all but each n-th case of a test with the mark `sample(n)` to the night."""
+    seen = Counter[str]()
+    for item in items:
+        if mark := item.get_closest_marker("sample"):
+            test = item.nodeid.partition("[")[0]
+            if seen[test] % mark.args[0]:
+                item.add_marker(pytest.mark.nightly)
+            seen[test] += 1
 
 
 def _interleaved(items: list[pytest.Item]) -> list[pytest.Item]:

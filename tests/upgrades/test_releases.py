@@ -15,7 +15,6 @@ import pytest
 
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.storage.rundir import RunDir
-from tests.support.tiers import sampled
 from tests.support.upgrades.compatibility import incompatibilities
 from tests.support.upgrades.recordings import RECORDED, ROOT, Recording, released
 
@@ -74,7 +73,8 @@ def test_the_current_code_continues_what_a_release_wrote(version: str, tmp_path:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sampled(PLANTED, 4))
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("name", PLANTED)
 @pytest.mark.parametrize("version", RECORDED[-1:])
 def test_a_planted_incompatibility_is_caught(name: str, version: str, tmp_path: Path) -> None:
     file, old, new, finding = PLANTED[name]

@@ -49,6 +49,7 @@ def store_in(tmp_path: Path) -> FolderStore:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("topic", TOPICS)
+@pytest.mark.sample(2)
 def test_records_survive_the_lake_and_a_replay_reads_every_valid_event(topic: str, tmp_path: Path) -> None:
     @fresh
     @given(records(topic))

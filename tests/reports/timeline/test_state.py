@@ -27,11 +27,11 @@ from quorum.streams.ops.overview import Overview
 from tests.support.reports.timeline.live_runs import empty, filled
 from tests.support.reports.timeline.truth import assert_equal
 from tests.support.simulation.harness import INPUTS, run_of, with_changes
-from tests.support.tiers import sampled
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 SEEDS = range(6)
-some_seeds = pytest.mark.parametrize("seed", sampled(SEEDS, 4))
+some_seeds = pytest.mark.parametrize("seed", sized(SEEDS[::4], nightly=SEEDS))
 
 
 @pytest.fixture(autouse=True)

@@ -146,6 +146,7 @@ ALONE = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("effect", ALONE)
+@pytest.mark.sample(2)
 def test_an_effect_shows_only_in_its_own_step(effect: str, tmp_path: Path) -> None:
     cause, book, planted = ALONE[effect]
     gap = gap_of(tmp_path, book, planted)

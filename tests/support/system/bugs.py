@@ -55,11 +55,11 @@ BUGS = {
     ),
     "reads-uncommitted": Bug("sequencer", 3, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
     "progress-before-delivery": Bug(
-        "desk", 15, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+        "desk", 21, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
     ),
     "misses-gap": Bug("desk", 0, "streams.desk.worker", "self._has_gaps(by_book)", "False"),
     "snapshot-ahead-of-state": Bug(
-        "desk", 23, "streams.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
+        "desk", 44, "streams.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
@@ -88,7 +88,7 @@ BUGS = {
     ),
     "saves-end-of-fills": Bug(
         "executor",
-        2,
+        19,
         "streams.paper.executor",
         "**self._next_offsets, fills=self._fills_end)",
         "**self._next_offsets, fills=self._bounds()[PAPER_FILLS][1])",

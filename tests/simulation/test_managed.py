@@ -9,12 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.book.exits import EXITS, ExitSettings
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from tests.support.agents.scene import all_of
 from tests.support.simulation.checker import violations
 from tests.support.simulation.harness import run, with_restarts
 from tests.support.simulation.hostile import Run
 from tests.support.simulation.options import scenario_with
+from tests.support.strategies.rules import rule_file
+from tests.support.tiers import sized
 
 pytestmark = pytest.mark.slow
 
@@ -55,3 +57,16 @@ def test_an_exit_that_plans_ahead_trades_as_if_it_saw_every_price(
     monkeypatch.setitem(EXITS, setting, EXITS[setting]._replace(plans_ahead=False))
     stepping = orders_of(with_only.__wrapped__(**on))
     assert stepping == skipping, "the exit does not yield all its moves in advance; remove plans_ahead"
+
+
+@pytest.mark.parametrize("seed", range(sized(4, nightly=40)))
+def test_levels_in_percent_trade_like_those_of_a_rule(seed: int) -> None:
+    """A rule's levels are compared with other engines in `make ports`."""
+
+    def fills(terms: str, exits: dict[str, float]) -> list[tuple[object, ...]]:
+        rule = rule_file(f"return Want(LONG if bar.close > mean else SHORT, {terms})", "mean=ema(10)")
+        plain = {"strategy.stop_atr": None, "strategy.target_atr": None, "venue.max_volume_pct": None}
+        scenario = scenario_with(seed, "no-voters").with_settings(plain | {"strategy.rule": rule, "exits": exits})
+        return [(x.occurred_at, x.key, x.side, x.quantity, x.price) for x in all_of(OrderFilled, run(scenario).events)]
+
+    assert fills("", {"stop_pct": 0.5, "take_profit_pct": 1}) == fills("stop_pct=0.5, take_profit_pct=1", {})

@@ -1,0 +1,83 @@
+"""Entries wait while the book's own code is silent, asks for a halt, or has a backlog."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorum.agents.settings import started
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import HaltRequested
+from tests.support.agents.answers import stated, wants
+from tests.support.agents.builders import BTC, ETH, T0, at, backlog, bar, clock, make_book, make_input
+from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.trading import order_scene
+
+
+def live_scene() -> Scene:
+    """Return a live book whose strategy answers only when the test does so for it."""
+    scene = order_scene()
+    book = make_book([BTC, ETH], models=0, strategy={"rule": "ema_cross"})
+    scene.desk = started(book, began_at=T0)
+    scene.witness.desk = scene.desk
+    scene.send(clock(1))
+    return scene
+
+
+@pytest.mark.parametrize(("until", "deadline"), [(0, 3), (5, 6)])
+@pytest.mark.parametrize("is_known_before", [False, True])
+def test_a_strategy_has_a_minute_from_its_bar_or_the_end_of_a_backlog(
+    until: int, deadline: int, *, is_known_before: bool
+) -> None:
+    scene = live_scene()
+    events = [backlog(2, until), bar(2, 100.0)]
+    scene.send(*(events if is_known_before else events[::-1]))
+    assert not all_of(BreakerTripped, scene.send(clock(deadline - 0.01)))
+    assert only(BreakerTripped, scene.send(clock(deadline))).rule == "silent_strategy"
+    assert not all_of(BreakerTripped, scene.send(bar(7, 100.0), clock(9)))
+    assert only(BreakerReset, scene.send(stated(9))).reason == "answered"
+
+
+def test_an_answer_to_an_older_bar_does_not_end_the_silence() -> None:
+    scene = live_scene()
+    scene.send(bar(2, 100.0))
+    saw = scene.desk.seq
+    scene.send(bar(3, 100.0))
+    assert not all_of(BreakerReset, scene.send(stated(3, saw=saw)))
+    assert all_of(BreakerReset, scene.send(stated(3.5)))
+
+
+@pytest.mark.parametrize(("unanswered", "waits"), [(BTC, True), (ETH, False)])
+def test_an_entry_waits_only_for_the_answer_to_its_own_bar(unanswered: str, *, waits: bool) -> None:
+    scene = live_scene()
+    scene.send(bar(2, 100.0), stated(2))
+    saw = scene.desk.seq
+    scene.send(bar(3, 100.0, key=unanswered))
+    answers = scene.send(stated(3, *wants(3, "long").targets, saw=saw))
+    assert bool(all_of(OrderRequested, answers)) != waits
+
+
+def test_a_backlog_is_announced_once_with_its_length() -> None:
+    scene = order_scene()
+    assert not all_of(AlertRaised, scene.send(backlog(2, 1), backlog(2, 2)))
+    assert " 180 s" in only(AlertRaised, scene.send(backlog(2, 5))).text
+    assert not all_of(AlertRaised, scene.send(backlog(3, 6)))
+    assert " 60 s" in only(AlertRaised, scene.send(backlog(6, 7))).text
+
+
+@pytest.mark.parametrize(
+    ("ends", "trips"),
+    [([at(2)], []), ([at(5), at(9)], [at(5), at(9)]), ([at(9), at(5)], [at(9), at(9)]), ([0, at(5)], [0, 0])],
+)
+def test_the_longest_halt_of_a_risk_file_applies(ends: list[int], trips: list[int]) -> None:
+    answers = order_scene().send(*(make_input(HaltRequested, 2, "book", reason="why", until=end) for end in ends))
+    logged = [(trip.rule, trip.reason, trip.until, trip.limit, trip.value) for trip in all_of(BreakerTripped, answers)]
+    assert logged == [("custom", "why", until, 0, 0) for until in trips]
+    assert not all_of(AlertRaised, answers)
+
+
+def test_a_risk_file_that_fails_calls_a_person() -> None:
+    answers = order_scene().send(make_input(HaltRequested, 2, "book", reason="why", is_failure=True))
+    assert only(BreakerTripped, answers).rule == "custom_failed"
+    assert only(AlertRaised, answers).severity == "critical"

@@ -275,7 +275,7 @@ def move_stop(desk: Desk, holding: Holding) -> None:
         return
     is_nearer = levels.tightest(trade.side, trade.stop, stop) == stop
     if is_allowed := is_nearer or reviews.allows_wider_stop(desk, holding, trade, stop):
-        levels.move_stop(trade, stop)
+        levels.move_stop(holding, trade, stop)
     elif is_allowed is not None:
         levels.keep_stop(trade)
 

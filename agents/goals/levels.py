@@ -158,10 +158,11 @@ def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
     return stop
 
 
-def move_stop(trade: Trade, stop: Decimal | None) -> None:
+def move_stop(holding: Holding, trade: Trade, stop: Decimal | None) -> None:
     """Set a position's stop price. If the stop is widened, it also replaces the separate stops of later entries."""
     if tightest(trade.side, trade.stop, stop) != stop:
         trade.stops = {}
+        holding.goal.sized_at = 0  # an add that was sized by the nearer stop would risk more than its budget
     trade.stop = stop
 
 

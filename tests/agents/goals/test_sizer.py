@@ -155,3 +155,9 @@ def test_the_least_size_of_kelly_is_one_that_the_venue_takes(
 ) -> None:
     scene = holding(0, {"lot_size": "1"} | instrument, risk={"sizing": "kelly"})
     assert trades(ask(scene, leg(size))) == [f"entry {expected}"]
+
+
+def test_an_add_is_sized_by_the_wider_stop_that_comes_with_it() -> None:
+    scene = at_risk()
+    reach(scene, leg(0.25, stop=90))
+    assert trades(ask(scene, leg(1, stop=80))) == ["entry 37.5"]  # three quarters of 1,000 / 20

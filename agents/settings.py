@@ -148,6 +148,6 @@ def _adapt_strategy(desk: Desk, old: Book) -> None:
     if strategy_of(old) != strategy_of(desk.book):
         desk.answers = Answers(saw=desk.seq - 1)
         for holding in desk.listed:
-            authors.withdraw_entries(desk, holding)
+            authors.dismiss_strategy(desk, holding)
         if strategy.SILENT in desk.breakers.constraints:
             board.reset(desk, strategy.SILENT, None, "operator")

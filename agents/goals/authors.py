@@ -175,6 +175,14 @@ def withdraw_entries(desk: Desk, holding: Holding) -> None:
         stated.target = replace(stated.target, legs=())
 
 
+def dismiss_strategy(desk: Desk, holding: Holding) -> None:
+    """Drop the entries of a strategy that was replaced. Its stop and take-profit stay only with an open position."""
+    withdraw_entries(desk, holding)
+    if holding.goal.author == "strategy" and not holding.trade:
+        holding.goal.levels = None
+        holding.goal.new_levels = None
+
+
 def return_to_strategy(desk: Desk, holding: Holding) -> None:
     """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
     stated = holding.lead.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)

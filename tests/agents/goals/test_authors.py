@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.schemas.events.decisions import PositionWanted, TradeProposed
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg
-from tests.support.agents.answers import filled, vote
+from tests.support.agents.answers import canceled, filled, vote
 from tests.support.agents.builders import at, clock
 from tests.support.agents.scene import all_of, only
 from tests.support.agents.stating import ask, holding, leg, reach, stops, trades
@@ -154,3 +155,12 @@ def test_a_vote_neither_overrides_nor_closes_a_weight() -> None:
     reach(scene, leg(0.5), unit="weight")
     assert scene.held() == 500
     assert not trades(scene.send(vote(2, "SELL")))
+
+
+def test_a_new_strategy_does_not_inherit_the_stop_of_an_entry_that_never_filled() -> None:
+    scene = holding()
+    entry = orders_in(ask(scene, leg(1, stop=90)))["entry"]
+    book = scene.desk.book
+    scene.change(replace(book, features=replace(book.features, bar_s=120)))
+    scene.send(canceled(entry, 1))
+    assert orders_in(ask(scene, leg(1))).keys() == {"entry"}

@@ -258,9 +258,9 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     """Distance of the take-profit from the entry price, in average true ranges (ATRs). A vote may set a closer
     take-profit. With null, the book adds none of its own."""
     limit_expiry_s: Seconds | None = None
-    """Time after which an unfilled limit or stop entry expires, in seconds. A rule can override it for one order with
-    `bars`. With null, a rule's entry does not expire, and a manual entry expires after five bars or an hour, whichever
-    is longer."""
+    """Time after which an unfilled limit or stop entry of a rule or an operator expires, in seconds. A rule can
+    override it for one order with `bars`. With null, a rule's entry does not expire, and a manual entry expires after
+    five bars or an hour, whichever is longer. An `external` strategy ends its entries itself."""
     flat_before_close_min: Annotated[int, within(1, 720)] | None = None
     """Close all positions this many minutes before the end of each trading day. This applies to instruments with a
     `calendar`. A position that the strategy still wants is opened again at the next open. Null keeps positions

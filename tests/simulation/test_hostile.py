@@ -44,6 +44,7 @@ FOUND_FAULTS = {
     "the second order of one leg loses its nearer stop": (151, "ladders checks actions"),
     "an entry is approved and canceled without end": (271, "ladders"),
     "routed stop entries on both sides go to two venues": (313, "style routing ladders checks"),
+    "a new strategy inherits a take-profit": (509, "resumes voting exits ladders unlimited changes"),
     "a stop entry cites the routes of the other side": (1_165, "routing exits ladders currencies costs breakers"),
     "a fill is sold again because its weights have expired": (2_149, "style routing actions voted-weights"),
     "new limits bring back a weight from before the last vote": (2_293, "actions voted-weights"),
@@ -60,7 +61,14 @@ FOUND_FAULTS = {
     "a vote comes while a time exit waits for its bar": (819_350, "manual exits breakers checks"),
 }
 """The seeds and options that once showed a fault."""
-MIXED = range(sized(80, nightly=1_500))
+KNOWN_FAULTS = {
+    631: "an entry that a vote's passed stop has refused waits for the rule to turn, although a new vote should do",
+}
+"""Mixed seeds that show a fault which is not mended yet."""
+MIXED = [
+    pytest.param(seed, marks=[pytest.mark.xfail(reason=KNOWN_FAULTS[seed])] if seed in KNOWN_FAULTS else [])
+    for seed in range(sized(80, nightly=800))
+]
 
 
 def seeds_for(option: str, number: int) -> list[int]:

@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from quorum.agents.commands.dispatch import is_allowed
 from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.agents.step import begin
@@ -130,7 +131,7 @@ class LiveHost:
         self._tick()
         before = self._running.snapshot()
         entry, *answers = self._process(self._command(BookChangeRequested, str(row), settings=settings_of(book)))
-        if isinstance(answers[0], BookChangeRefused):
+        if isinstance(entry, Command) and isinstance(answers[0], BookChangeRefused):
             assert self._running.snapshot() == _only_noted(before, entry), "refused settings have changed the state"
         self._tick()
 
@@ -261,7 +262,10 @@ class LiveHost:
         """Near the end, let a faulty venue report a fill or a fee that no order of the book caused."""
         if not self._is_faulty or "changes" in self._scenario.options or row != len(self._frame) * 9 // 10:
             return
-        random, held = self._random("interference"), self._held[bar.key]
+        if self._scenario.bar_min > 1:  # the book would try to close that position every minute, for weeks
+            return
+        random = self._random("interference")
+        held = self._held[bar.key]
         terms: dict[str, Any] = {"key": bar.key, "price": Decimal(str(bar.close))}
         if held and random.random() < 0.4:
             self._push(self._input(PositionAdjusted, "fee", quantity=-held / 1000, reason="fee", **terms), VENUE)
@@ -288,12 +292,13 @@ class LiveHost:
             self._push(self._models.answer(request), VERDICT, f"{request.instrument} {request.model}")
 
 
-def _only_noted(snapshot: bytes, request: Event) -> bytes:
+def _only_noted(snapshot: bytes, request: Command) -> bytes:
     """Return the snapshot of a book that has moved on to a request, and done nothing about it."""
     running = RunningBook(request.book)
     running.restore(snapshot)
     assert running.desk
     begin(running.desk, request)
+    is_allowed(running.desk, request)  # a signature is used up either way
     return running.snapshot()
 
 

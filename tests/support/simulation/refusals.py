@@ -50,15 +50,21 @@ def _working(checker: Checker, role: str) -> list[Order]:
 
 
 def _is_halted(event: TradeRejected, checker: Checker) -> bool:
-    return checker.halted(event.key) or checker.is_catching_up()
+    return any(map(checker.halted, _listings(event, checker))) or checker.is_catching_up()
+
+
+def _listings(event: Event, checker: Checker) -> list[str]:
+    """Return an event's instrument. With routing, its symbol at the other venues is the same position."""
+    symbol = event.key.partition("@")[0]
+    same = [each.id for each in checker.book.instruments if each.id.partition("@")[0] == symbol]
+    return same if checker.book.execution.route else [event.key]
 
 
 def _is_stale(event: TradeRejected, checker: Checker) -> bool:
-    if checker.book.execution.route:  # a price is also stale if another venue has a newer one
-        ages = (checker.price_age_s(each.id) for each in checker.book.instruments)
-        if min(ages) < checker.price_age_s(event.key):
-            return True
     last = checker.last_market_event.get(event.key)
+    others = (checker.last_market_event.get(name) for name in _listings(event, checker))
+    if last and any(each and each.occurred_at > last.occurred_at for each in others):  # another venue has a newer one
+        return True
     if isinstance(last, BarClosed) and last.observed_at - last.occurred_at > LATE_BAR_NS:
         return True
     return checker.price_age_s(event.key) > checker.book.risk.max_price_age_s or not checker.accounts.price[event.key]
@@ -66,7 +72,7 @@ def _is_stale(event: TradeRejected, checker: Checker) -> bool:
 
 def _has_passed(event: TradeRejected, checker: Checker) -> bool:
     """Return whether something has stated a level as a price. One that counts from the fill cannot be passed."""
-    votes = (x for name, x in checker.votes.items() if name.partition("@")[0] == event.key.partition("@")[0])
+    votes = (checker.votes[name] for name in _listings(event, checker) if name in checker.votes)
     return bool(checker.book.strategy.code or event.adds or any(vote.stop_price for vote in votes))
 
 

@@ -39,7 +39,8 @@ def test_a_foreign_position_is_valued_at_the_latest_rate(
     set_position(scene, "flat", 2, price, STOCK)
     scene.send(clock(3))
     trips = all_of(BreakerTripped, scene.emitted)
-    assert [(trip.rule, trip.value) for trip in trips] == [("drawdown", pytest.approx(loss_pct))]
+    assert [trip.rule for trip in trips] == ["drawdown"]
+    assert trips[0].value == pytest.approx(loss_pct)
 
 
 @pytest.mark.parametrize("limit", LIMITS)

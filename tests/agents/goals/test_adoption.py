@@ -274,4 +274,5 @@ def test_a_target_in_the_middle_of_a_roll_decides_what_the_next_contract_holds(w
     fill_all(scene, scene.send(stated(1, Target(instrument=NEAR, legs=(leg(1),)))))
     closing = only(OrderRequested, scene.moment(bar(20, 100.0, key=NEAR), bar(20, 100.0, key=FAR)))
     fill_all(scene, scene.moment(filled(closing, 100), stated(20, Target(instrument=FAR, legs=(wanted,)))))
-    assert (scene.held(NEAR), scene.held(FAR)) == (0, expected)
+    assert scene.held(NEAR) == 0
+    assert scene.held(FAR) == expected

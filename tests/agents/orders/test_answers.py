@@ -81,7 +81,8 @@ def test_levels_in_percent_count_from_the_first_fill(side: str, stop: int, profi
     answers = scene.send(accepted(orders["stop"]), accepted(orders["target"]), filled(orders["entry"], 110))
     assert not all_of(OrderRequested, answers), "the venue has fixed the same prices"
     again = orders_in(scene.moment(canceled(orders["stop"]), canceled(orders["target"])))
-    assert (again["stop"].trigger_price, again["target"].trigger_price) == (stop, profit)
+    assert again["stop"].trigger_price == stop
+    assert again["target"].trigger_price == profit
 
 
 def test_after_a_split_a_working_entry_is_expected_in_new_shares_at_the_new_price() -> None:

@@ -120,7 +120,8 @@ def test_a_stop_moves_one_step_at_a_time_and_the_old_one_goes_last(side: int, st
     scene.send(accepted(orders["stop"]), filled(orders["entry"], 100))
     answers = scene.send(wants(2, side, stop=100 - side * 5), wants(2, side, stop=100 - side * 3))
     moved = only(OrderRequested, answers)
-    assert (moved.trigger_price, moved.replaces) == (100 - side * 5, orders["stop"].id)
+    assert moved.trigger_price == 100 - side * 5
+    assert moved.replaces == orders["stop"].id
     assert not cancels(answers)
     answers = scene.send(accepted(moved))
     assert cancels(answers) == {orders["stop"].id}

@@ -119,7 +119,9 @@ def abroad(foreign_cash: str = "exchange") -> Scene:
 @pytest.mark.parametrize(("foreign_cash", "max_cost"), [("exchange", 80_000), ("borrow", None)])
 def test_a_foreign_purchase_is_bounded_in_its_own_currency(foreign_cash: str, max_cost: int | None) -> None:
     entry = only(TradeApproved, abroad(foreign_cash).send(wants(1, "long", SAP)))
-    assert (entry.quantity, entry.max_notional, entry.max_cost) == (80, 20_000, max_cost)
+    assert entry.quantity == 80
+    assert entry.max_notional == 20_000
+    assert entry.max_cost == max_cost
 
 
 @pytest.mark.parametrize(("later", "expected"), [(1, "80"), (2, "no exchange rate: ")])

@@ -40,7 +40,9 @@ def test_an_exit_says_why_it_is_made(
     approval = only(TradeApproved, answers)
     assert reason in proposal.reason
     assert (proposal.target, proposal.conviction, proposal.weight) == ("flat", 1, weight)
-    assert (approval.side, approval.quantity, approval.price, approval.reduce_only) == ("sell", quantity, 100, True)
+    assert (approval.side, approval.reduce_only) == ("sell", True)
+    assert approval.quantity == quantity
+    assert approval.price == 100
     assert (approval.exit_kind, approval.request) == (kind, CLOSE.id if event is CLOSE else "")
 
 

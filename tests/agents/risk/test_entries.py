@@ -118,7 +118,8 @@ def test_less_than_a_lot_on_top_of_ten_is_only_rounding() -> None:
     scene = scene_with({"order_pct": 20}, {"lot_size": "10"})
     set_position(scene, 0.5)
     answers = scene.send(wants(1, 0.525))
-    assert all_of(TradeRejected, answers) == all_of(TradeApproved, answers) == []
+    assert not all_of(TradeRejected, answers)
+    assert not all_of(TradeApproved, answers)
 
 
 def test_a_ladder_asks_for_no_more_than_its_instrument_may_hold() -> None:

@@ -48,9 +48,13 @@ def test_the_cap_of_an_add_bounds_its_fill_on_top_of_what_is_held(sign: int, sid
     asked = only(CheckRequested, answers)
     assert (asked.side, asked.price, asked.notional, asked.stop_price) == (side, 100, 8_000, stop)
     add = only(TradeApproved, answers)
-    assert (add.quantity, add.adds_to, add.max_notional) == (30, 20, 5_000)
+    assert add.quantity == 30
+    assert add.adds_to == 20
+    assert add.max_notional == 5_000
     clamp = add.clamps[-1]
-    assert (clamp.before, clamp.after, clamp.reason) == (8_000, 3_000, "why")
+    assert clamp.before == 8_000
+    assert clamp.after == 3_000
+    assert clamp.reason == "why"
     assert not all_of(CheckRequested, fill_all(scene, answers) + scene.send(bar(2, 100.0)))
 
 
@@ -94,7 +98,10 @@ def test_adds_cannot_creep_past_the_confirmation_threshold(sign: int, side: str)
     assert only(TradeApproved, answers).max_notional == 8_000
     fill_all(scene, answers)
     asked = only(ConfirmationRequested, scene.send(wants(1, sign)))
-    assert (asked.side, asked.quantity, asked.notional, asked.expires_at) == (side, 20, 2_000, at(3))
+    assert asked.side == side
+    assert asked.quantity == 20
+    assert asked.notional == 2_000
+    assert asked.expires_at == at(3)
     assert not all_of(TradeRejected, scene.send(clock(2.99)))
     refusal = only(TradeRejected, scene.send(clock(3)))
     assert (refusal.reason, refusal.proposal, refusal.adds) == ("not confirmed in time", asked.proposal, True)
@@ -106,7 +113,8 @@ def test_a_confirmed_entry_may_shrink_but_never_grows(price: float, quantity: in
     scene = scene_with({"confirm_above_notional": 1})
     asked = only(ConfirmationRequested, scene.send(wants(1, "long")))
     entry = only(TradeApproved, scene.send(bar(2, price), confirm(2, asked.id)))
-    assert (entry.quantity, entry.proposal) == (quantity, asked.proposal)
+    assert entry.quantity == quantity
+    assert entry.proposal == asked.proposal
 
 
 def test_a_manual_entry_that_has_grown_past_the_threshold_is_cut_to_it() -> None:
@@ -116,7 +124,7 @@ def test_a_manual_entry_that_has_grown_past_the_threshold_is_cut_to_it() -> None
     scene.send(request(1, "long"), bar(2, 125.0))  # it waits for room
     entry = only(TradeApproved, fill_all(scene, closing))
     assert entry.quantity == 80
-    assert [(each.limit, each.before, each.after) for each in entry.clamps] == [
+    assert [(each.limit, float(each.before), float(each.after)) for each in entry.clamps] == [
         ("confirm_above_notional", 12_500, 10_000)
     ]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import partition_of
 from tests.support.integration.failover import BOOKS, FAULTS, trading
-from tests.support.integration.failover_checks import at_venue, in_log
+from tests.support.integration.failover_checks import Witness, at_venue, in_log
 from tests.support.patience import PATIENCE_S
 
 
@@ -23,15 +24,25 @@ def test_nothing_is_lost_or_doubled_when_the_journals_leader_dies(three_brokers:
         run.await_trades()
         assert run.complaints() == []
 
-    # The checks do notice an exit that the executor drops, a lost quote and a doubled fill.
-    sale = next(each for each in run.witness.of("real", "fills", "OrderFilled") if each["side"] == "sell")
-    sale["type"] = "OrderRejected"
-    assert any(f"order {sale['order']} for" in each for each in in_log(run.witness, "real", []))
+    # The checks do notice a lost quote and a doubled fill.
     assert "real: lost is in the journal 0 times" in in_log(run.witness, "real", ["lost"])
     fill = run.witness.of("real", "journal", "OrderFilled")[0]
     run.witness.events["real", "journal"].append(fill)
     assert f"real: {fill['id']} is in the journal 2 times" in in_log(run.witness, "real", [])
     assert any(fill["cause"] in each for each in at_venue(run.witness, "real", run.engine))
+
+
+@pytest.mark.parametrize(("is_held", "is_reported"), [(True, True), (False, False)])
+def test_the_checks_notice_an_exit_that_the_executor_drops(is_held: bool, is_reported: bool) -> None:
+    with closing(Witness("", "", [])) as witness:
+        answers = {"entry": "OrderFilled" if is_held else "OrderRejected", "exit": "OrderRejected"}
+        for seq, (role, kind) in enumerate(answers.items(), 1):
+            order = {"type": "OrderRequested", "id": role, "role": role, "order_type": "market", "quantity": "1"}
+            answer = {"type": kind, "id": f"{role}/answer", "order": role, "quantity": "1", "seq": seq}
+            witness.events["real", "orders"].append(order)
+            witness.events["real", "fills"].append(answer)
+            witness.events["real", "journal"].append(answer)
+        assert in_log(witness, "real", []) == ["real: order exit for 1 has fills of 0"] * is_reported
 
 
 @pytest.mark.nightly

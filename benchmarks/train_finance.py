@@ -178,7 +178,8 @@ def curve(labels: Sequence[int], scores: Sequence[float], threshold: float, edge
 
 def calibrate(texts: Sequence[Labelled]) -> None:
     """Print the measured confidence curves for the voter."""
-    labels, scores = [each.label for each in texts], out_of_fold(texts)
+    labels = [each.label for each in texts]
+    scores = out_of_fold(texts)
     least = model.FINANCE.threshold
     print("held ", curve(labels, scores, least, [least * part / 4 for part in range(5)]))
     print("sided", curve(labels, scores, least, [least + (1 - least) * part / 5 for part in range(6)]))

@@ -49,7 +49,7 @@ FOUND_FAULTS = {
     "a fill is sold again because its weights have expired": (2_149, "style routing actions voted-weights"),
     "new limits bring back a weight from before the last vote": (2_293, "actions voted-weights"),
     "a late reduction keeps a stale size": (12_165, "odd-prices currencies costs breakers calendar portfolio"),
-    "a retry falls due within a burst of late bars": (14_474, "style manual exits breakers checks"),
+    "a retry is due during a burst of late bars": (14_474, "style manual exits breakers checks"),
     "only an earlier add has a stop": (14_590, "routing calendar"),
     "a manual entry outgrows the limit for confirmations": (14_714, "style manual exits"),
     "a price is rounded past the limit for confirmations": (700_343, "style manual exits breakers checks"),

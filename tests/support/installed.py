@@ -120,15 +120,6 @@ class User:
         assert code == 0, f"{line}\n{output}"
         return output
 
-    def run_with_extras(self, line: str, folder: Path, variables: Mapping[str, str] = {}) -> str:
-        """Run a command that must succeed, if need be after the one installation that its error asks for."""
-        code, output = self.attempt(line, folder, variables)
-        if code and (hint := HINT.search(output)):
-            self.run(hint[1], folder)
-            return self.run(line, folder, variables)
-        assert code == 0, f"{line}\n{output}"
-        return output
-
     def _find_python(self) -> str:
         """Return an interpreter that the user may run. That of the tests may be in root's home folder."""
         others = (shutil.which(f"python3.{minor}", path=os.defpath) for minor in (11, 12, 13))

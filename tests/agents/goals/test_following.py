@@ -8,7 +8,8 @@ import pytest
 
 from quorum.schemas.events.execution import Trail
 from tests.support.agents.builders import trade
-from tests.support.agents.mirrored import Mirrored, both_sides, leg
+from tests.support.agents.mirrored import Mirrored, both_sides
+from tests.support.agents.stating import leg
 
 pytestmark = both_sides
 

@@ -10,7 +10,8 @@ from quorum.agents.common.rejections import STOP_WAITS
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.answers import vote
 from tests.support.agents.builders import BTC
-from tests.support.agents.mirrored import Mirrored, both_sides, leg, trim
+from tests.support.agents.mirrored import Mirrored, both_sides, trim
+from tests.support.agents.stating import leg
 
 pytestmark = both_sides
 BY_THE_BOOK = {"strategy": {"target_atr": 4}, "exits": {"take_profit_pct": 10}}

@@ -8,7 +8,8 @@ from quorum.agents.goals.missed import MISSED
 from quorum.schemas.events.execution import PASSED
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.builders import at, pause
-from tests.support.agents.mirrored import Mirrored, both_sides, leg
+from tests.support.agents.mirrored import Mirrored, both_sides
+from tests.support.agents.stating import leg
 
 pytestmark = both_sides
 

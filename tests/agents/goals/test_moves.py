@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.agents.mirrored import Mirrored, leg
+from tests.support.agents.mirrored import Mirrored
+from tests.support.agents.stating import leg
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,9 @@ from quorum.schemas.events.execution import DECLINED, NO_CASH, PASSED, OrderRole
 from quorum.schemas.events.targets import Leg, Unit
 from tests.support.agents.answers import wants
 from tests.support.agents.builders import BTC, at, clock, kill, make_input, pause, resume
-from tests.support.agents.mirrored import Mirrored, both_sides, leg, trim
+from tests.support.agents.mirrored import Mirrored, both_sides, trim
 from tests.support.agents.scene import all_of
+from tests.support.agents.stating import leg
 
 pytestmark = both_sides
 IN_PERCENT = {"order_quantity": None, "order_pct": 1}

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from quorum.schemas.events.actions import ActionTaken
 from tests.support.agents.builders import BTC, make_input
-from tests.support.agents.mirrored import Mirrored, both_sides, leg, trim
+from tests.support.agents.mirrored import Mirrored, both_sides, trim
+from tests.support.agents.stating import leg
 
 
 def test_a_split_restates_a_ladder_and_the_levels_that_its_steps_will_set() -> None:

@@ -9,7 +9,8 @@ import pytest
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.builders import bar, clock, pause, resume
 from tests.support.agents.derivatives import FAR, NEAR, future
-from tests.support.agents.mirrored import Mirrored, both_sides, leg, trim
+from tests.support.agents.mirrored import Mirrored, both_sides, trim
+from tests.support.agents.stating import leg
 from tests.support.agents.trading import LOOSE_LIMITS
 
 pytestmark = both_sides

@@ -13,23 +13,19 @@ from quorum.agents.state.trading import Order
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested, OrderRole
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.targets import Leg, Levels, Target, Unit
+from quorum.schemas.events.targets import Leg, Target, Unit
 from tests.support.agents.answers import accepted, canceled, filled, stated
 from tests.support.agents.builders import BTC, at, bar, clock, target_book
 from tests.support.agents.scene import Scene, all_of
+from tests.support.agents.stating import leg
 
 MAX_ANSWERS = 50
 both_sides = pytest.mark.parametrize("side", [1, -1], ids=["long", "short"])
 
 
-def leg(size: float, limit: float | None = None, trigger: float | None = None, **levels: float) -> Leg:
-    """Return a leg of a target. `levels` are those of `Levels`."""
-    return Leg(size=size, limit=limit, trigger=trigger, levels=Levels(**levels) if levels else None)
-
-
 def trim(size: float, limit: float, **levels: float) -> Leg:
     """Return a leg that reduces the position to `size` at a limit."""
-    return replace(leg(size, limit, **levels), reduces=True)
+    return leg(size, limit, reduces=True, **levels)
 
 
 class Mirrored(Scene):

@@ -61,13 +61,6 @@ class Replayed:
         positions = {x.name.partition("/")[0]: float(x.position.quantity) for x in self.loop.desk.listed}
         return {name: quantity for name, quantity in positions.items() if quantity}
 
-    def with_market_data(self) -> list[Event]:
-        """Return all events, with the market's at the journal positions that the log leaves out."""
-        taken = {each.seq for each in self.entries}
-        free = (seq for seq in range(1, self.loop.desk.seq + 1) if seq not in taken)
-        market = [self.frame.event(row, self.book.name, seq) for row, seq in enumerate(free)]
-        return sorted([*market, *self.events], key=lambda each: each.seq)
-
     def audited(self, restart_every: int) -> list[Event]:
         """Return the log that the journal alone gives, on a desk that is restored from a snapshot now and then."""
         desk, rows = Desk(self.book), self.frame.rows()

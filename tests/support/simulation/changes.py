@@ -113,14 +113,16 @@ class ChangeChecker(Checker):
 
     def forbids(self, book: Book) -> str:
         """Return why these settings must be refused, or an empty string."""
-        now, accounts = {instrument.id: instrument for instrument in book.instruments}, self.accounts
+        now = {instrument.id: instrument for instrument in book.instruments}
+        accounts = self.accounts
         paid_out = self.book.cash - book.cash
         if paid_out > 0 and paid_out > min(accounts.cash, accounts.equity()):
             return "overdrawn"
         if book.currency != self.book.currency:
             return "other money"
         for before in self.book.instruments:
-            held, orders = abs(accounts.quantity[before.id]), self.open_orders(before.id)
+            held = abs(accounts.quantity[before.id])
+            orders = self.open_orders(before.id)
             if not held and not orders:
                 continue
             after = now.get(before.id)

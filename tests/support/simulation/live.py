@@ -153,7 +153,8 @@ class LiveHost:
         return Random(f"{self._scenario.seed}/{about}")
 
     def _input(self, kind: type[Event], name: str, delay_ns: int = 0, **fields: Any) -> Event:
-        at, fields = self._now + delay_ns, {"key": self._book.name} | fields
+        at = self._now + delay_ns
+        fields = {"key": self._book.name} | fields
         return kind(id=f"{kind.__name__}/{name}", occurred_at=at, observed_at=at, **fields)
 
     def _command(self, kind: type[Event], name: str, delay_s: int = 0, **fields: Any) -> Event:
@@ -167,10 +168,8 @@ class LiveHost:
     def _serve_until(self, *end: int) -> None:
         """Process everything that comes before a time and rank."""
         while True:
-            clock, venue = (
-                (max(min(self._running.due, self._follower.due), self._now), CLOCK),
-                (self._exchange.due, VENUE),
-            )
+            clock = (max(min(self._running.due, self._follower.due), self._now), CLOCK)
+            venue = (self._exchange.due, VENUE)
             due = min(clock, venue, self._pending[0][:2] if self._pending else clock)
             if due >= end:
                 break
@@ -219,7 +218,8 @@ class LiveHost:
         assert known == self._open, "the desk's orders are not those of the log"
 
     def _on_changed(self, event: BookChanged) -> None:
-        self._book, saved = book_of(event.settings), self._exchange.snapshot()
+        self._book = book_of(event.settings)
+        saved = self._exchange.snapshot()
         self._exchange = SimulatedExchange(self._book)
         self._exchange.restore(saved)
 
@@ -270,7 +270,8 @@ class LiveHost:
         if held and random.random() < 0.4:
             self._push(self._input(PositionAdjusted, "fee", quantity=-held / 1000, reason="fee", **terms), VENUE)
             return
-        order, side = random.choice((f"{EXTERNAL}owner", "unknown")), "sell" if held > 0 else "buy"
+        order = random.choice((f"{EXTERNAL}owner", "unknown"))
+        side = "sell" if held > 0 else "buy"
         quantity = abs(held) * random.choice((1, 1, 2)) or Decimal(1)
         terms |= {"order": order, "side": side, "quantity": quantity, "fee": Decimal(0), "leaves_quantity": Decimal(0)}
         self._push(self._input(OrderFilled, "foreign", **terms), VENUE)

@@ -120,7 +120,8 @@ def _risk_file(scenario: Scenario) -> Scenario:
 
 def _voting(scenario: Scenario) -> Scenario:
     random = Random(f"{scenario.seed}/voting")
-    weights, fallback = random.choice(("equal", "accuracy")), random.choice(("", "m0"))
+    weights = random.choice(("equal", "accuracy"))
+    fallback = random.choice(("", "m0"))
     scenario = scenario.with_settings({"consensus.min_confidence": 0.2, "consensus.disagreement_alert_min": 30})
     scenario = scenario.with_settings({"consensus.weights": weights, "consensus.calibrate": random.random() < 0.5})
     return scenario.with_settings(
@@ -186,9 +187,13 @@ def _rollout(scenario: Scenario) -> Scenario:
 def _lessons(scenario: Scenario) -> Scenario:
     """Trade often in a rising market. It has daily bars, because a lesson needs losses on many days."""
     random = Random(f"{scenario.seed}/lessons")
-    name, rows, price = hostile.NAMES[0], [], 100.0
+    name = hostile.NAMES[0]
+    rows = []
+    price = 100.0
     for opened_at in range(START, START + 200 * NS_PER_DAY, NS_PER_DAY):
-        first, price, at = price, round(price * random.uniform(0.99, 1.03), 2), opened_at + NS_PER_DAY
+        first = price
+        price = round(price * random.uniform(0.99, 1.03), 2)
+        at = opened_at + NS_PER_DAY
         values = first, max(first, price), min(first, price), price, 1e6, float(NS_PER_DAY)
         rows.append(hostile.Row(at, BAR, 0, opened_at, at, values))
     lessons = {"learn": True, "trust": random.random() < 0.3, "min_trades": 5, "max_p_value": 1.0, "ttl_days": 30}

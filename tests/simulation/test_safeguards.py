@@ -15,6 +15,10 @@ from quorum.agents.desk import Desk
 from quorum.agents.state.trading import Trigger
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group
+from quorum.schemas.events.targets import Leg, Target
+from tests.support.agents.answers import stated
+from tests.support.agents.builders import BTC
+from tests.support.agents.pretrade import scene_with
 from tests.support.simulation.checker import violations
 from tests.support.simulation.harness import check_seed, run_of
 
@@ -92,3 +96,13 @@ def test_hostile_markets_find_a_planted_bug(name: str, monkeypatch: pytest.Monke
 def test_the_checker_finds_a_limit_that_was_not_applied(limits: dict[str, Any], fault: str) -> None:
     runs = ((replace(each.book, risk=replace(each.book.risk, **limits)), log) for each, log in map(run_of, range(30)))
     assert any(found.text == fault for book, log in runs for found in violations(book, log))
+
+
+@pytest.mark.parametrize("limit", [None, 99.0, 101.0])
+def test_the_invariants_find_an_entry_below_the_minimum_notional(
+    limit: float | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorum.agents.risk.entries.is_too_small", lambda *_: False)
+    scene = scene_with({"order_quantity": "9"}, {"min_notional": "1000"})
+    with pytest.raises(AssertionError, match="minimum notional"):
+        scene.send(stated(1, Target(instrument=BTC, legs=(Leg(size=1.0, limit=limit),))))

@@ -162,7 +162,8 @@ class Witness:
         units = {each: desk.unit(each, abs(exact(each.market.price))) for each in desk.listed}
         notional, equity = approval.quantity * units[holding], desk.equity()
         at_its_price = approval.quantity * desk.unit(holding, approval.limit_price or approval.price)
-        assert max(notional, at_its_price) >= holding.instrument.min_notional * desk.rate(holding)
+        least = holding.instrument.min_notional * desk.rate(holding)
+        assert max(notional, at_its_price) >= least, "an entry below the minimum notional"
         position = notional + (approval.adds_to or ZERO) * units[holding]
         assert limits.max_position_pct is None or position <= equity * exact(limits.max_position_pct) / 100
         if limits.max_order_notional is not None:

@@ -99,16 +99,21 @@ def sample_events(book: Book, market_events: int) -> Iterator[Event]:
 
 
 def wrongly_answered(run: Path) -> list[str]:
-    """Return a run's orders that were not accepted or rejected exactly once. An entry may expire unsent instead."""
+    """Return a run's orders that were not accepted or rejected exactly once.
+
+    An entry may expire unsent instead, but only after the time by which it had to be placed.
+    """
     log = RunDir(run)
     answers = Counter(each.order for each in log.events("journal", OrderAccepted))
     answers.update(each.order for each in log.events("journal", OrderRejected))
-    unsent = {each.order for each in log.events("journal", OrderExpired)} - answers.keys()
-    return [
-        order.id
-        for order in log.events("orders", OrderRequested)
-        if answers[order.id] != 1 and not (order.role == "entry" and order.id in unsent)
-    ]
+    expired_at = {each.order: each.occurred_at for each in log.events("journal", OrderExpired)}
+
+    wrong = []
+    for order in log.events("orders", OrderRequested):
+        is_too_late = order.role == "entry" and expired_at.get(order.id, 0) > order.place_by
+        if answers[order.id] != 1 and not (is_too_late and answers[order.id] == 0):
+            wrong.append(order.id)
+    return wrong
 
 
 def settings_of(kafka: Kafka) -> dict[str, str]:

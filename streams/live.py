@@ -1,54 +1,53 @@
 """One worker process: runs the requested roles, restarts each one that fails, and shuts them down in order.
 
-Every role except the desk runs in its own thread with its own Kafka clients. The desk is a Faust application in the
-main thread's event loop. Roles do not depend on each other, so each can run in its own process, or on its own
-machine.
+The desk is a Faust application in the main thread's event loop, and every other role has threads of its own. Roles do
+not depend on each other, so each can run in its own process, or on its own machine. A role starts its Kafka clients
+only for the partitions that have books.
+
+A worker that has both the sequencer and the strategies keeps them in one process. A bar and the strategy's answer are
+then committed together, which saves a trip through Kafka.
 """
 
 from __future__ import annotations
 
-import asyncio
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from logging import getLogger
 from operator import attrgetter
-from pathlib import Path
 from typing import Any, Literal
-
-import faust
-from faust.exceptions import ConsumerNotStarted
 
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
-from quorum.streams.desk.app import DeskAgent, make_app
+from quorum.streams.agent_parts import DeskPart, StrategyPart
 from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.journal.command_watch import CommandWatch
 from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.journal.sequencer import Pace, Sequencer
 from quorum.streams.journal.sharing import Readers
 from quorum.streams.kafka import permissions
 from quorum.streams.kafka.blocked_partitions import TransactionWatch
-from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable
 from quorum.streams.kafka.membership import Membership
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
-from quorum.streams.ops.status import about_prices
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.shutdown import END_S
-from quorum.streams.strategy.app import StrategyPart
-from quorum.streams.supervision import Part, Probe, Threads, supervise, tune_interpreter
+from quorum.streams.strategy.agent import PartitionLog
+from quorum.streams.strategy.attached import AttachedStrategies
+from quorum.streams.supervision import Part, Probe, Threads, Turns, supervise, tune_interpreter
 
 Role = Literal["sequencer", "desk", "strategy", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "strategy", "gateway", "executor")
-BUSIEST: tuple[Role, ...] = ("desk", "sequencer", "executor", "strategy")
+BUSIEST: tuple[tuple[Role, ...], ...] = (("desk",), ("sequencer", "strategy"), ("executor",))
 """The order in which roles get their own process. The gateway gets none: it mostly waits."""
 BOOKS_PER_DESK = 50
 """Number of books for which a further desk is worth its memory."""
+STRATEGIES_END_S = 5.0
+"""Seconds for strategies to save their states. A failed sequencer waits no longer before it starts again."""
 log = getLogger("quorum.worker")
 
 
@@ -57,27 +56,43 @@ def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
 
     Many books get one more. On two cores, the sequencer would otherwise wait for the executor's threads.
     """
-    more_desks = max(books - 1, 0) // BOOKS_PER_DESK
-    return min(cores + (cores > 1 and more_desks > 0 and "sequencer" in roles), len(roles) + more_desks)
+    rounds = max(books - 1, 0) // BOOKS_PER_DESK
+    usable = len(_groups(roles)) + ("gateway" in roles) + rounds * len(_repeatable(roles))
+    return min(cores + (cores > 1 and rounds > 0 and "sequencer" in roles), max(usable, 1))
 
 
-def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[Role, str]]]:
-    """Divide roles among up to `processes` processes. Return the main process's roles, and one role per child.
+def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[tuple[Role, ...], str]]]:
+    """Divide roles among up to `processes` processes. Return the main process's roles, and those of each child.
 
-    Each child's role comes with a suffix for its worker name. Once each role has a process, the remaining processes run
-    further desks, which share the partitions as those of other workers do.
+    Each child's roles come with a suffix for its worker name. Once each group has a process, the remaining processes
+    run further desks and strategies, which share the partitions as those of other workers do.
     """
-    children = [(role, "") for role in BUSIEST if role in roles][: len(roles) - 1]
-    children += [(role, f".{n}") for role in roles if role == "desk" for n in range(2, PARTITIONS + 1)]
+    groups = _groups(roles)
+    if "gateway" not in roles:
+        del groups[-1:]  # the main process keeps it
+    children = [(group, "") for group in groups]
+    children += [(group, f".{n}") for n in range(2, PARTITIONS + 1) for group in _repeatable(roles)]
     del children[max(processes - 1, 0) :]
-    return [role for role in roles if (role, "") not in children], children
+    elsewhere = {role for group, suffix in children if not suffix for role in group}
+    return [role for role in roles if role not in elsewhere], children
 
 
-def run_role(kafka: Kafka, role: Role, health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
-    """Run one role in a child process. `options` are those of `Worker`."""
+def _groups(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
+    """Return the roles that can have a process of their own, busiest first."""
+    groups = (tuple(role for role in group if role in roles) for group in BUSIEST)
+    return [group for group in groups if group]
+
+
+def _repeatable(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
+    """Return the groups whose work grows with the number of books: those that run a desk, or a replica of one."""
+    return [group for group in _groups(roles) if "desk" in group or "strategy" in group]
+
+
+def run_roles(kafka: Kafka, roles: Sequence[Role], health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
+    """Run some roles in a child process. `options` are those of `Worker`."""
     tune_interpreter()
     freeze()
-    Worker(kafka, Registry(KafkaLog(kafka)), [role], health, **options).run(stopping)
+    Worker(kafka, Registry(KafkaLog(kafka)), roles, health, **options).run(stopping)
 
 
 class Worker:
@@ -105,6 +120,7 @@ class Worker:
         self._desk: DeskPart | None = None
         self._may_idle = may_idle
         self._clock, self._pace, self._readers = SteadyClock(), Pace(), Readers()
+        self._commands = CommandWatch(kafka)
         health.probe("clock", self._clock.reason)
 
     def run(self, stopping: threading.Event) -> None:
@@ -113,13 +129,15 @@ class Worker:
         if self._roles:
             self._registry.load()
         member = partial(Membership, self._kafka, worker=self._name, health=self._health)
+        executor = partial(PaperExecutor, self._kafka, clock=self._clock)
         makers: dict[Role, Callable[[], Part]] = {
             "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
-            "executor": partial(member, "executor", ORDERS, partial(PaperExecutor, self._kafka, clock=self._clock)),
-            "strategy": partial(StrategyPart, self._kafka, self._name, self._clock),
-            "gateway": self._gateway,
+            "executor": partial(member, "executor", ORDERS, executor, is_needed=self._has_paper_book),
+            "gateway": partial(FollowingPart, self._registry, attrgetter("asked"), self._gateway),
         }
-        parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role != "desk"}
+        if "sequencer" not in self._roles:
+            makers["strategy"] = partial(StrategyPart, self._kafka, self._name, self._clock)
+        parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role in makers}
         parts |= self._helpers() | self._extra_roles
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
         threads = Threads(END_S)
@@ -162,9 +180,17 @@ class Worker:
         self._desk = DeskPart(self._kafka, self._name, clock=self._clock)
         return self._desk
 
-    def _sequencer(self, partition: int) -> Sequencer:
+    def _has_paper_book(self, partition: int) -> bool:
+        names = [book.name for book in self._registry.books if not book.accounts]
+        return any(partition_of(name) == partition for name in [*names, *self._registry.unreadable])
+
+    def _sequencer(self, partition: int) -> Part:
+        """Return a partition's sequencer, and beside it its strategies if they are this worker's role too."""
         clock = self._clock
-        return Sequencer(
+        strategies = None
+        if "strategy" in self._roles:
+            strategies = AttachedStrategies(partial(PartitionLog, self._kafka, partition, clock), clock)
+        sequencer = Sequencer(
             self._kafka,
             partition,
             self._registry,
@@ -173,63 +199,37 @@ class Worker:
             latest=clock.latest,
             pace=self._pace,
             readers=self._readers,
+            commands=self._commands,
+            strategies=strategies,
         )
+        if strategies is None:
+            return sequencer
+        return _WithStrategies(sequencer, strategies, f"strategy-{partition}", self._kafka, self._health)
 
-    def _gateway(self) -> Part:
+    def _gateway(self, books: Sequence[Book]) -> Part:
         from quorum.streams.models.answering import askable  # noqa: PLC0415 - loads lexicons that no other role needs
         from quorum.streams.models.gateway import Gateway  # noqa: PLC0415
 
-        def make(books: Sequence[Book]) -> Part:
-            return Gateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
-
-        return FollowingPart(self._registry, attrgetter("asked"), make)
+        return Gateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
 
 
-class DeskPart(FaustPart):
-    """Runs the desk's Faust application as a part of the worker."""
+class _WithStrategies(Part):
+    """A sequencer whose strategies run while it has books. They end with it, as they may have seen a failed commit."""
 
     def __init__(
-        self, kafka: Kafka, name: str, books: Sequence[Book] = (), clock: Callable[[], int] = time.time_ns
+        self, sequencer: Sequencer, strategies: AttachedStrategies, name: str, kafka: Kafka, health: Health
     ) -> None:
-        self._kafka, self._name = kafka, name
-        self._agent = DeskAgent(kafka, books, clock)
+        self._sequencer = sequencer
+        self._name = name
+        self._health = health
+        self._supervise = partial(supervise, KafkaLog(kafka).why_failed, health, name, lambda: strategies)
 
-    def next_offsets(self) -> dict[int, int | None]:
-        """Return the next offset to process of each assigned journal partition; None before its first record.
-
-        Any thread may call this.
-        """
-        app = self.app
-        if app is None:
-            return {}
+    def turns(self) -> Turns:
         try:
-            assigned = [each.partition for each in app.consumer.assignment()]
-        except ConsumerNotStarted:
-            return {}
-        desks = self._agent.partitions
-        return {n: desks[n].offset if n in desks else None for n in assigned}
-
-    def missing_prices(self) -> str:
-        """Return which books of this desk lack prices; empty if none does. Any thread may call this."""
-        desks = filter(None, map(self._agent.partitions.get, self.next_offsets()))
-        return "; ".join(
-            f"{book}: {about_prices(value)}" for desk in desks for book, value in desk.blind.copy().items()
-        )
-
-    def restart(self, reason: str) -> None:
-        """End the Faust application with an error, so that the worker starts another. Any thread may call this.
-
-        A desk that is processing a record is not restarted: it would have to start again with that record.
-        """
-        app = self.app
-        if app is not None and self._agent.is_idle:
-            asyncio.run_coroutine_threadsafe(app.crash(KafkaError(reason)), app.loop)
-
-    def make_app(self, data_dir: Path | None = None) -> faust.App:
-        return make_app(self._kafka, self._agent, worker=self._name, data_dir=data_dir)
-
-    def close(self) -> None:
-        self._agent.close()
-
-    def save(self) -> None:
-        self._agent.save()
+            with Threads(STRATEGIES_END_S) as threads, closing(self._sequencer.turns()) as turns:
+                for pause_s in turns:
+                    if self._sequencer.entries and not threads.running:
+                        threads.start(self._name, self._supervise)
+                    yield pause_s
+        finally:
+            self._health.gone(self._name)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.schemas.base import Event, derived_id
+from quorum.schemas.base import NS_PER_MS, Event, derived_id
+from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import RecordRefused
 
 MAX_PAYLOAD_BYTES = 500_000
@@ -27,6 +28,11 @@ class Record(msgspec.Struct, gc=False):
     def place(self) -> str:
         """Return the record's position as `topic/partition/offset`."""
         return f"{self.topic}/{self.partition}/{self.offset}"
+
+
+def own_record(topic: str, event: Event, partition: int, now: int) -> Record:
+    """Return the record of an input that comes from this process, without its topic. `now` is the time in ns."""
+    return Record(topic, partition, now, now // NS_PER_MS, encode(event))
 
 
 def refusal(record: Record, key: str, reason: str, now: int) -> RecordRefused:

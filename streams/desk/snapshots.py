@@ -142,9 +142,9 @@ class Snapshots:
     """Sends states to their topic with its own producer, so that no output queues behind a state."""
 
     def __init__(self, kafka: Kafka) -> None:
-        """Create the producer; it connects with the first state."""
+        """Connect only with the first state."""
         self._kafka = kafka
-        self._producer = new_client(Producer, kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
+        self._producer: Producer | None = None
 
     def save(self, saved: StateSaved, offset: int) -> None:
         """Send a state without waiting for delivery; a later `poll` reports failures.
@@ -154,6 +154,8 @@ class Snapshots:
         topic = self._kafka.name(TOPIC_OF[type(saved)])
         header = OFFSET, b"%d" % offset
         report = _reporter(saved)
+        if self._producer is None:
+            self._producer = new_client(Producer, self._kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
         try:
             for piece in _pieces(self._kafka, saved):
                 produce(self._producer, topic, piece, partition_of(saved.book), header, on_delivery=report)
@@ -162,12 +164,13 @@ class Snapshots:
 
     def poll(self) -> None:
         """Report states that could not be saved."""
-        if len(self._producer):  # polling gives up the interpreter lock
+        if self._producer is not None and len(self._producer):  # polling gives up the interpreter lock
             self._producer.poll(0)
 
     def finish(self) -> None:
         """Wait up to `FLUSH_TIMEOUT_S` for pending states, and report failures as in `poll`."""
-        if unsent := self._producer.flush(FLUSH_TIMEOUT_S):
+        unsent = 0 if self._producer is None else self._producer.flush(FLUSH_TIMEOUT_S)
+        if unsent:
             log.warning("stopped before all states were saved", extra={"states": unsent})
 
 

@@ -1,6 +1,6 @@
 """Sequencer, desk and paper executor of one book, as three steps of one turn.
 
-    inputs ─▶ Intake, Entries ─▶ BookHost ─▶ PaperBook ─▶ one commit
+    inputs ─▶ Intake, Entries ─▶ BookHost ─▶ strategy ─▶ BookHost ─▶ PaperBook ─▶ one commit
 
 The steps are those of the roles on Kafka. A turn's entries and all that follows from them are committed together, and
 nobody sees them before. So the log has every order exactly once, and never without its cause. If a commit fails, the
@@ -22,12 +22,11 @@ from typing import cast
 from quorum.agents.common.snapshot import NEVER
 from quorum.replay.code_version import Software, this_software
 from quorum.runtime.thread_priority import urgent
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import encode
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
-from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TOPIC_OF
+from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.embedded.inbox import Inbox
 from quorum.streams.embedded.log import EmbeddedLog
@@ -38,7 +37,9 @@ from quorum.streams.journal.entries import TICK_NS, Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS, Intake, alert_about
 from quorum.streams.monitoring import metrics
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
-from quorum.streams.raw_records import Record, read_head, refusal
+from quorum.streams.raw_records import Record, own_record, read_head, refusal
+from quorum.streams.strategy.attached import AttachedStrategies
+from quorum.streams.strategy.worker import Batch
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
@@ -168,11 +169,16 @@ class Host(Part):
     """
 
     def __init__(
-        self, event_log: EmbeddedLog, clock: Callable[[], int] = time.time_ns, latest: Callable[[], int] | None = None
+        self,
+        event_log: EmbeddedLog,
+        clock: Callable[[], int] = time.time_ns,
+        latest: Callable[[], int] | None = None,
+        strategy: AttachedStrategies | None = None,
     ) -> None:
         """`clock` returns the time in ns, and `latest` the latest time that senders may legitimately use."""
         self._log, self._store, self._name = event_log, event_log.store, event_log.book
         self._steady, self._latest = clock, latest or clock
+        self._strategy = strategy
         self.inbox = event_log.inbox = event_log.inbox or Inbox()
         self._sequenced, self._decided = metrics.SequencerMeter(0), metrics.DeskMeter(0)
 
@@ -202,6 +208,8 @@ class Host(Part):
     def recover(self) -> None:
         """Rebuild the state of the sequencer, the desk and the paper account from the log. Call it before `turn`."""
         store = self._store
+        if self._strategy:
+            self._strategy.forget()
         self._entries, self._intake = Entries(), Intake(())
         self._intake.deployment = self._log.deployment()
         self._settings: Book | None = None
@@ -256,8 +264,17 @@ class Host(Part):
             if self._settings:
                 self._entries.append_clock(self._name, now, entries)
         written = self._journal(entries, letters, now)
+
+        # The strategy's answer joins the bar in this commit, and with it the order.
+        is_asked = bool(entries) and self.trading.desk.awaits_strategy
+        if is_asked and self._strategy and max(len(stored), len(queued)) < PAGE:
+            targets = self._strategy.ask(_entries_in(self._open.written + written))
+            entries, refused = self._sequence([own_record(TARGETS, each, 0, now) for each in targets], now)
+            written += self._journal(entries, refused, now)
+            letters += refused
+
         if answers := self.trading.answers(now):
-            own = [Record(PAPER_FILLS, 0, now + n, now // NS_PER_MS, encode(each)) for n, each in enumerate(answers)]
+            own = [own_record(PAPER_FILLS, each, 0, now + n) for n, each in enumerate(answers)]
             entries, refused = self._sequence(own, now)
             written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(entries, refused, now)
             records, letters = records + own, letters + refused
@@ -266,7 +283,8 @@ class Host(Part):
             written += self._snapshots()
         self._open.add(written, records, len(queued), stored)
         desk = self.trading.desk
-        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not (desk.failure or desk.awaits_strategy)
+        is_urgent = is_asked or desk.failure or desk.awaits_strategy
+        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not is_urgent
         if may_hold and can_wait and not self.inbox.is_awaited:
             return
         self._commit(now)
@@ -291,9 +309,9 @@ class Host(Part):
         if done.written or done.inputs_read:
             end = self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
             self._committed_s = time.monotonic()
-            entries = [event for topic, event in done.written if topic == JOURNAL]
-            if entries and (on_commit := self._log.on_commit):
-                on_commit(entries, end)
+            entries = _entries_in(done.written)
+            if entries and self._strategy:
+                self._strategy.take(Batch(entries, end))
         self.inbox.remove(done.queued)
         self._sequenced.processed(done.topics)
         self._decided.processed(self._name, self.trading.desk.seq, self.trading.desk.now, done.emitted)
@@ -354,3 +372,7 @@ class Host(Part):
 
 def _with_topics(events: Iterable[Event]) -> Written:
     return [(TOPIC_OF[type(event)], event) for event in events]
+
+
+def _entries_in(written: Written) -> list[Event]:
+    return [event for topic, event in written if topic == JOURNAL]

@@ -71,8 +71,6 @@ class EmbeddedLog(EventLog):
         self._following = threading.Semaphore()
         self.inbox: Inbox | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
-        self.on_commit: Callable[[Sequence[Event], int], None] | None = None
-        """Set by the strategy's host. The desk's thread passes it each commit's journal entries and last position."""
 
     @classmethod
     def of(cls, book: str) -> Self:

@@ -14,7 +14,7 @@ from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.strategy import Strategy
+from quorum.streams.embedded.strategy import strategy_on
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.monitoring.health import Health
@@ -34,7 +34,8 @@ class Worker:
 
     def __init__(self, event_log: EmbeddedLog, registry: Registry, health: Health, clock: SteadyClock) -> None:
         self._log, self._registry, self._health, self._clock = event_log, registry, health, clock
-        self._host = Host(event_log, clock, clock.latest)
+        self._strategy = strategy_on(event_log, clock)
+        self._host = Host(event_log, clock, clock.latest, self._strategy)
         self._replaced: ReplacedError | None = None
         health.probe("clock", clock.reason)
 
@@ -75,7 +76,7 @@ class Worker:
         parts: dict[str, Callable[[], Part]] = {
             "registry": lambda: registry,
             "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(Gateway, self._log, clock)),
-            "strategy": partial(Strategy, self._log, clock),
+            "strategy": lambda: self._strategy,
             **extra_parts,
         }
         dangers: list[str] = []

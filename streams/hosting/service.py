@@ -81,7 +81,7 @@ class Service(Process):
         """
         from loky import cpu_count
 
-        from quorum.streams.live import Worker, run_role, spread, useful_processes
+        from quorum.streams.live import Worker, run_roles, spread, useful_processes
         from quorum.streams.processes import Child, Job
 
         admin.create_topics(self.kafka)
@@ -97,10 +97,10 @@ class Service(Process):
                 processes = useful_processes(roles, len({x.name for x in (*self.registry.books, *books)}), cpu_count())
             own, children = spread(roles, processes)
             options: dict[str, Any] = {"start": start, "may_idle": any(suffix for _, suffix in children)}
-            for role, suffix in children:
-                work = partial(run_role, self.kafka, role, name=self.worker and self.worker + suffix, **options)
+            for group, suffix in children:
+                work = partial(run_roles, self.kafka, group, name=self.worker and self.worker + suffix, **options)
                 job = Job(work, self._name, self._secrets, has_metrics=bool(self._address[0]))
-                self.parts[role + suffix] = partial(Child, role + suffix, job, self.health)
+                self.parts[group[0] + suffix] = partial(Child, group[0] + suffix, job, self.health)
             options |= {"name": self.worker, "extra_roles": self.parts}
             freeze()  # a full collection of all modules would stop every role for over 100 ms
             Worker(self.kafka, self.registry, own, self.health, **options).run(stopping)
@@ -165,8 +165,8 @@ class Service(Process):
         self, role: ProcessedRole, start: Literal["earliest", "latest"], per_day_usd: Decimal | None
     ) -> None:
         """Add the part that builds bars or measures sentiment; with a spending cap, also by Amazon Comprehend."""
+        from quorum.streams.agent_parts import ProcessingPart
         from quorum.streams.processing.comprehend import comprehend_windows
-        from quorum.streams.processing.workers import ProcessingPart
 
         windows = None
         if per_day_usd:

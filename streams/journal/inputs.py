@@ -21,7 +21,7 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, Topic
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, TARGETS, Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import Reader, blocked
@@ -249,7 +249,7 @@ class Inputs:
                 sought.add(id(source))
                 continue
             source.read = source.after_record = offset + 1
-            if source.topic == FILLS and is_already_journaled(message):
+            if source.topic in (FILLS, TARGETS) and is_already_journaled(message):
                 continue
             value, written_ms = message.value(), message.timestamp()[1]
             head = head_of(value)

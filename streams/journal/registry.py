@@ -128,7 +128,10 @@ def loaded_registry(event_log: EventLog) -> Registry:
 
 
 class FollowingPart(Part):
-    """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change."""
+    """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change.
+
+    While there is no such book, nothing runs.
+    """
 
     def __init__(
         self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], Part]
@@ -139,10 +142,15 @@ class FollowingPart(Part):
         while True:
             known = self._registry.books
             books = list(filter(self._needs, known))
-            with closing(self._make(books).turns()) as turns:
+            with closing(self._make(books).turns() if books else _idle()) as turns:
                 for pause_s in turns:
                     yield pause_s
                     if self._registry.books is not known:
                         known = self._registry.books
                         if list(filter(self._needs, known)) != books:
                             break
+
+
+def _idle() -> Turns:
+    while True:
+        yield POLL_S

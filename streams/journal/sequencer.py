@@ -27,6 +27,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.journal.clock import JournalClock
+from quorum.streams.journal.command_watch import CommandWatch
 from quorum.streams.journal.deletions import HALTING, deletion_alert, deletion_halt, may_affect
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
@@ -36,11 +37,13 @@ from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.lag import bounds_of, current_places
-from quorum.streams.kafka.reading import Reader, newest_progress
+from quorum.streams.kafka.reading import newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Place
 from quorum.streams.monitoring.metrics import SequencerMeter
-from quorum.streams.raw_records import Record
+from quorum.streams.raw_records import Record, own_record
+from quorum.streams.strategy.attached import AttachedStrategies
+from quorum.streams.strategy.worker import Batch
 from quorum.streams.supervision import Part, Turns
 
 TRANSACTION_S = 0.005
@@ -138,12 +141,15 @@ class Sequencer(Part):
         latest: Callable[[], int] = time.time_ns,
         pace: Pace | None = None,
         readers: Readers | None = None,
+        commands: CommandWatch | None = None,
+        strategies: AttachedStrategies | None = None,
     ) -> None:
         """Create a sequencer for the books of `registry`, which the caller has loaded and keeps up to date.
 
         `start` is where a new book begins to read its inputs: at the earliest available record, or with events observed
         after the book began. `clock` returns the time in ns, `latest` the latest time that senders may legitimately
-        use. The sequencers of one worker share a `pace` and `readers`.
+        use. The sequencers of one worker share a `pace`, `readers` and `commands`. `strategies` are asked before
+        each commit; without them, the books' strategies run elsewhere and answer on `targets`.
         """
         self._kafka, self._partition, self._registry = kafka, partition, registry
         self._start, self._steady, self._latest = start, clock, latest
@@ -164,6 +170,8 @@ class Sequencer(Part):
         """By book, the topic whose deleted records have last halted it, and when, in ns."""
         self._next_tick = self._current_at = 0
         self._pace, self._readers = pace or Pace(), readers or Readers()
+        self._commands = commands or CommandWatch(kafka)
+        self._strategies = strategies
         self._gather_until_s = 0.0
         self._written_s = 0.0
         self._meter = SequencerMeter(partition)
@@ -177,7 +185,6 @@ class Sequencer(Part):
         Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over.
         """
         self._journal.read_position()
-        self._intake.deployment = deployment(self._kafka)
         known = {*(book.name for book in self._registry.books), *self._registry.retired, *self._registry.unreadable}
         for name in (name for name, seq in self._journal.seqs.items() if seq > 1 and name not in known):
             log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": name})
@@ -215,14 +222,12 @@ class Sequencer(Part):
         return self._registry.started_at(book) or (0 if book in self._journal.seqs else self._clock())
 
     def _await_command(self) -> Turns:
-        """Read only `control` until there is something to do."""
+        """Wait until there is something to do."""
         offsets = self._journal.offsets.get(CONTROL, {})
-        starts = {(CONTROL, n): offsets.get(str(n), 0) for _, n in current_places(self._kafka, [CONTROL])}
-        with Reader(self._kafka, starts, group="sequencer-commands", reset="earliest", follows=True) as reader:
+        with self._commands.used_by(self._partition):
             while True:
                 yield 0
-                commands = reader.poll(WAIT_S, 1)
-                if self._is_needed() or any(self._is_for_partition(head_of(each.value())) for each in commands):
+                if self._commands.wait_for_command(self._partition, offsets) or self._is_needed():
                     return
 
     def _is_for_partition(self, command: Head) -> bool:
@@ -256,6 +261,7 @@ class Sequencer(Part):
 
     def _open_journal(self) -> None:
         """Take the journal over, and find out where its inputs continue."""
+        self._intake.deployment = deployment(self._kafka)
         recalled = self._journal.open()
         self._intake.remember(recalled)
         self._meter.resume(self._journal.seqs)
@@ -318,12 +324,24 @@ class Sequencer(Part):
         else:
             for book in sorted(undecided(entries, is_behind=inputs.is_behind) & self._start_times.keys()):
                 self._journal.end_moment(book, entries)
+        if entries and not inputs.is_behind:
+            self._ask_strategies(entries, now, latest)
         self._meter.processed(record.topic for record in records)
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
         if entries or self._letters or self._alerts or began_s > self._written_s + SAVE_S:
             self._write(entries)
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
+
+    def _ask_strategies(self, entries: list[Event], now: int, latest: int) -> None:
+        """Add the strategies' answers to the entries that they answer, and let the desks decide on them at once."""
+        if self._strategies is None:
+            return
+        asked = len(entries)
+        for answer in self._strategies.ask(entries):
+            self._process(own_record(TARGETS, answer, self._partition, now), now, latest, entries)
+        for book in sorted({entry.book for entry in entries[asked:]}):
+            self._journal.end_moment(book, entries)
 
     def _report_deleted(self, places: Sequence[Place], now: int, entries: list[Event]) -> None:
         """Alert and halt the books that have begun. A halt is committed with the offsets that skip the loss."""
@@ -405,6 +423,8 @@ class Sequencer(Part):
         self._alerts += [loss_alert(FILLS, book, self._clock()) for book in self._journal.check_fills()]
         self._journal.write(entries, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
+        if entries and self._strategies:
+            self._strategies.take(Batch(entries, self._journal.end))
         self.entries += len(entries)
         self.refused += len(self._letters)
         self._meter.wrote(self._journal.seqs, self._letters)

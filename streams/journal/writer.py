@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from functools import cached_property
 from logging import getLogger
 from math import inf
+from typing import cast
 
 from confluent_kafka import Message, Producer
 
@@ -60,7 +62,8 @@ class Journal(Entries):
         super().__init__()
         self._kafka, self._partition = kafka, partition
         self._producers: deque[Producer] = deque()
-        self._publisher = Publisher(kafka)
+        self.end = 0
+        """Offset after the last record that this writer has committed."""
         self.offsets: dict[str, dict[str, int]] = {}
         """Next offset to read, by input topic and partition."""
         self.passed: dict[str, dict[str, int]] = {}
@@ -70,6 +73,11 @@ class Journal(Entries):
         self._losses: list[str] = []
         self._resumed_at: int | None = None
         """Offset after the record that `open` took for the newest, until a write has confirmed that."""
+
+    @cached_property
+    def _publisher(self) -> Publisher:
+        """The publisher of dead letters and alerts, which most partitions never need."""
+        return Publisher(self._kafka)
 
     def open(self) -> list[str]:
         """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
@@ -207,7 +215,10 @@ class Journal(Entries):
             self._publisher.publish(events)
         topic, position = self._kafka.name(JOURNAL), self._position()
         delivered: list[Message] = []
-        report = None if self._resumed_at is None else lambda _, message: delivered.append(message)
+
+        def report(_error: object, message: Message) -> None:
+            delivered.append(message)
+
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(map(encode, entries)):
                 headers = frame_headers(position, len(frame))
@@ -216,6 +227,7 @@ class Journal(Entries):
                 producer.flush(TIMEOUT_S)
                 self._confirm_resumption(self._resumed_at, delivered)
         self._producers.rotate(1)
+        self.end = cast("int", delivered[-1].offset()) + 1  # a commit waits for all delivery reports
 
     def _confirm_resumption(self, resumed_at: int, delivered: Sequence[Message]) -> None:
         """Raise KafkaError unless the first records, which are not committed yet, follow the one that `open` has read.

@@ -12,6 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 from confluent_kafka import KafkaError as ClientError
 from confluent_kafka import KafkaException, TopicCollection
@@ -39,6 +40,7 @@ HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
 """Error for a topic that this user may not see, whether or not it exists."""
 ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
 T = TypeVar("T")
+_WATCHING = WeakValueDictionary[Kafka, AdminClient]()
 _CAUSES: tuple[tuple[re.Pattern[str], str], ...] = (
     (
         re.compile("Unsupported SASL mechanism"),
@@ -217,7 +219,7 @@ class TopicWatch:
         elif self.topics and time.monotonic() >= self._due_at:
             self._due_at = time.monotonic() + WATCH_EVERY_S
             if self._admin is None:
-                self._admin = new_client(AdminClient, self._kafka.client() | {"log_level": 0})
+                self._admin = _shared_admin(self._kafka)
             self._admin.poll(0)  # drops connection errors, which the consumer reports
             names = TopicCollection([*map(self._kafka.name, self.topics)])
             self._answers = self._admin.describe_topics(names, request_timeout=DESCRIBE_TIMEOUT_S)
@@ -233,8 +235,17 @@ class TopicWatch:
                 self.ids.setdefault(name, "")
 
     def close(self) -> None:
-        """Destroy the client in this thread, before a traceback can tie it into a cycle (see `Cluster`)."""
+        """Let go of the client in this thread, before a traceback can tie it into a cycle (see `Cluster`)."""
         self._admin = None
+
+
+def _shared_admin(kafka: Kafka) -> AdminClient:
+    """Return the one client with which this process watches a cluster's topics. It lives while a watch uses it."""
+    admin = _WATCHING.get(kafka)
+    if admin is None:
+        admin = new_client(AdminClient, kafka.client() | {"log_level": 0})
+        _WATCHING[kafka] = admin
+    return admin
 
 
 def no_topic(kafka: Kafka, names: Iterable[str]) -> str:

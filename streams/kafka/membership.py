@@ -38,15 +38,18 @@ class Membership(Part):
         *,
         health: Health,
         worker: str = "",
+        is_needed: Callable[[int], bool] = lambda _: True,
     ) -> None:
         """Create the membership; `run` joins the group.
 
-        `make` returns a partition's part. With a fixed `worker` name, this worker keeps its partitions
-        across a restart.
+        `make` returns a partition's part, which starts as soon as `is_needed` is true of the partition. With a fixed
+        `worker` name, this worker keeps its partitions across a restart.
         """
         self._kafka, self._group, self._topic, self._make = kafka, group, topic, make
         self._worker, self._health = worker, health
+        self._is_needed = is_needed
         self._threads = Threads()
+        self._unstarted: set[int] = set()
 
     def turns(self) -> Turns:
         """Join the consumer group, and run one worker part per assigned partition. End them all before leaving."""
@@ -61,14 +64,21 @@ class Membership(Part):
                 # `fatal()` returns False for a fatal error that arrives as a message; only the code reveals it.
                 if error is not None and (error.fatal() or error.code() in _FATAL_ERRORS):
                     raise KafkaException(error)
+                self._start_needed()
+
+    def _start_needed(self) -> None:
+        for n in sorted(filter(self._is_needed, self._unstarted)):
+            self._unstarted.remove(n)
+            self._threads.start(f"{self._group}-{n}", partial(self._supervise, n))
 
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         consumer.incremental_assign(list(partitions))
         consumer.pause(list(partitions))
-        for n in self._used(partitions):
-            self._threads.start(f"{self._group}-{n}", partial(self._supervise, n))
+        self._unstarted.update(self._used(partitions))
+        self._start_needed()
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
+        self._unstarted.difference_update(self._used(partitions))
         self._threads.stop(*(f"{self._group}-{n}" for n in self._used(partitions)))
         consumer.incremental_unassign(list(partitions))
 

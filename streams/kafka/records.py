@@ -59,7 +59,7 @@ def header_of(message: Message, name: str) -> bytes | None:
 
 
 def is_already_journaled(message: Message) -> bool:
-    """Return whether a restore has copied a record back from the journal, and a sequencer must therefore skip it."""
+    """Return whether a record is a copy of a journal entry, and a sequencer must therefore skip it."""
     return header_of(message, ALREADY_JOURNALED) is not None
 
 

@@ -21,7 +21,10 @@ from quorum.streams.kafka.settings import partition_of
 OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
 ALREADY_JOURNALED = "already_journaled"
-"""Header of a record that a restore has copied from the journal back to `fills`. It must not be journaled twice."""
+"""Header of a copy of a journal entry, which must not be journaled twice.
+
+A restore copies fills back to `fills`, and a strategy copies to `targets` the answers that its sequencer took directly.
+"""
 FILLER = b"/filler"
 """Key of a record without a value, with which a restore fills an offset that had no record. No book has this name."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)

@@ -1,4 +1,4 @@
-"""The workers that process raw topics: `bars` from ticks, `sentiment` from tweets and news. Each is a Faust agent.
+"""The work of the Faust agents `build_bars`, which reads ticks, and `measure_sentiment`, which reads texts.
 
 One worker of a role reads all partitions, and the others stand by: producers choose the partitions, so an instrument's
 records may be in any of them.
@@ -13,13 +13,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
-from functools import partial
 from logging import getLogger
-from pathlib import Path
-from typing import Any, Literal, NamedTuple, cast
+from typing import Literal, NamedTuple
 
-import faust
 import msgspec
 from confluent_kafka import IsolationLevel
 from faust.types import TP
@@ -31,8 +27,8 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.kafka.faust.fetching import FetchConsumer, Fetched, FetchTransport, OneWorker
-from quorum.streams.kafka.faust.running import COMMIT_S, FaustPart, make_app
+from quorum.streams.kafka.faust.application import Handler
+from quorum.streams.kafka.faust.fetching import Fetched
 from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader, backwards
@@ -43,11 +39,6 @@ from quorum.streams.monitoring.metrics import PROCESSED, PROCESSED_LATE, PROCESS
 from quorum.streams.processing.windows import Mark, Windows, bar_windows, sentiment_windows
 
 ProcessedRole = Literal["bars", "sentiment"]
-FETCH_RECORDS = 5_000
-"""Maximum number of records in one turn of an agent."""
-FETCHES = 8
-"""Number of turns fetched in advance."""
-COMMIT_EVERY_S = 1.0
 SETTLE_S = 1.0
 """Seconds allowed for a producer of historical records to write to all partitions.
 
@@ -207,23 +198,28 @@ class Processor:
         return self._windows.emit(min([self._covered, *(self._seen.get(place, 0) for place in self._behind())]))
 
 
-class ProcessingPart(FaustPart):
-    """The Faust application of a role, run as part of a worker."""
+class WindowHandler(Handler):
+    """Builds a role's windows from each fetch, publishes their results, and commits its own offsets."""
+
+    reads_alone = True
 
     def __init__(
         self,
         kafka: Kafka,
         role: ProcessedRole,
         *,
-        worker: str = "",
-        start: Literal["earliest", "latest"],
+        group: str,
+        start: Literal["earliest", "latest"] = "latest",
         windows: Callable[[], Windows] | None = None,
     ) -> None:
-        """`start` is where a role begins on its first run; `windows` replaces the role's own."""
-        self._kafka, self._role, self._worker, self._start = kafka, role, worker, start
-        self._windows = windows or ROLES[role].make
+        """`group` is the application's; `start` is where a role begins on its first run; `windows` replaces its own."""
         self._topics = {kafka.name(topic): topic for topic in ROLES[role].topics}
-        self._group = f"{role}-positions"
+        super().__init__(list(self._topics))
+        self._kafka = kafka
+        self._role = role
+        self._group = group
+        self._start = start
+        self._windows = windows or ROLES[role].make
         self._publisher = Publisher(kafka)
         self._processor: Processor | None = None
         """None while this worker stands by."""
@@ -235,53 +231,9 @@ class ProcessingPart(FaustPart):
     def close(self) -> None:
         self._publisher.close()
 
-    def make_app(self, data_dir: Path | None = None) -> faust.App:
-        """Build the application: one agent that processes fetched records and commits its own offsets."""
-        app = make_app(
-            self._kafka,
-            self._group,
-            partial(FetchTransport, self._begin),
-            worker=self._worker,
-            data_dir=data_dir,
-            PartitionAssignor=OneWorker,
-            consumer_auto_offset_reset="none",
-            broker_max_poll_records=FETCH_RECORDS,
-            stream_buffer_maxsize=FETCHES,
-        )
-        inputs = app.topic(*self._topics, value_type=bytes, value_serializer="raw", acks=False)
-        self._turn = asyncio.Lock()
-
-        @app.agent(inputs)
-        async def compute(fetches: faust.StreamT[Any]) -> None:
-            async for event in fetches.events():
-                async with self._turn:
-                    if event.message.generation_id == self._generation:
-                        await self._process(event.message.tp, event.value)
-
-        @app.timer(COMMIT_EVERY_S)  # type: ignore[untyped-decorator]
-        async def commit() -> None:
-            async with self._turn:
-                await self._commit(cast("FetchConsumer", app.consumer))
-
-        @app.on_partitions_revoked.connect
-        async def hand_over(*_: object, **__: object) -> None:
-            """Finish the current turn before the partitions move, so that their next worker starts after it."""
-            async with self._turn:
-                await self._commit(cast("FetchConsumer", app.consumer))
-
-        @app.on_before_shutdown.connect
-        async def end(*_: object, **__: object) -> None:
-            """Start no further turn. The wait is limited, because after a crash the committing thread may be gone."""
-            with suppress(TimeoutError):
-                async with asyncio.timeout(COMMIT_S):
-                    await self._turn.acquire()
-                    await self._commit(cast("FetchConsumer", app.consumer))
-
-        return app
-
-    async def _begin(self, assigned: set[TP], generation: int) -> Mapping[TP, int]:
+    async def start_offsets(self, assigned: set[TP], generation: int) -> Mapping[TP, int]:
         """Return the offsets to read from. A worker that has kept its partitions continues unchanged."""
-        async with self._turn:
+        async with self.turn:
             places = sorted((self._topics[topic], n) for topic, n in assigned)
             if not places or generation not in (self._generation, self._generation + 1):
                 self._processor, self._has_published = None, False  # another worker may have published more
@@ -336,10 +288,13 @@ class ProcessingPart(FaustPart):
             found[place] = PartitionState(position.offset, mark, *bounds[place])
         return found
 
-    async def _process(self, place: TP, fetched: Fetched) -> None:
-        if (processor := self._processor) is not None:
-            results = self._results(processor, (self._topics[place.topic], place.partition), fetched)
-            self._has_published |= await asyncio.to_thread(self._publish, results)
+    async def process(self, fetched: Fetched) -> int:
+        async with self.turn:
+            if self._processor and fetched.generation == self._generation:
+                place = self._topics[fetched.place.topic], fetched.place.partition
+                results = self._results(self._processor, place, fetched)
+                self._has_published |= await asyncio.to_thread(self._publish, results)
+        return fetched.end
 
     def _results(self, processor: Processor, place: Place, fetched: Fetched) -> Iterator[Event]:
         yield from processor.process(place, fetched)
@@ -367,11 +322,13 @@ class ProcessingPart(FaustPart):
             self._publisher.confirm()
         return has_results
 
-    async def _commit(self, consumer: FetchConsumer) -> None:
-        """Commit the offsets if results have been published."""
-        if self._has_published and self._processor is not None:
+    async def commit(self) -> None:
+        """Finish the present turn, and commit the offsets if results have been published."""
+        async with self.turn:
+            if not (self._has_published and self._processor and self.consumer):
+                return
             self._has_published = False
             positions, mark = self._processor.to_commit()
             offsets = {TP(self._kafka.name(topic), n): position for (topic, n), position in positions.items()}
-            if not await consumer.commit_with_note(offsets, msgspec.json.encode(mark).decode()):
+            if not await self.consumer.commit_with_note(offsets, msgspec.json.encode(mark).decode()):
                 log.info("another worker took over, and publishes some results again", extra={"role": self._role})

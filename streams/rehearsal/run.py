@@ -21,10 +21,10 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
 from quorum.storage.rundir import new_run
+from quorum.streams.agent_parts import DeskPart
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import FOREVER, Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer

@@ -84,11 +84,13 @@ class FollowerProcess:
         self._call("feed", *map(encode, entries))
 
     def answers(self, now: int) -> list[Event]:
-        """Return the events that the strategy and the risk file want published at `now`, in ns, after
-        validating them.
-        """
+        """Return the validated events that the strategy and the risk file want published at `now`, in ns."""
+        return self.respond((), now)
+
+    def respond(self, entries: Iterable[Event], now: int) -> list[Event]:
+        """Do `feed` and `answers` in one round trip."""
         try:
-            answers = [*map(decode, self._call("answers", b"%d" % now)[:MAX_ANSWERS])]
+            answers = [*map(decode, self._call("respond", b"%d" % now, *map(encode, entries))[:MAX_ANSWERS])]
         except RefusedError as error:
             raise ProcessLostError(f"has sent an invalid answer: {error}") from None
         if not all(isinstance(each, Answer) and each.book == self._name for each in answers):
@@ -173,8 +175,8 @@ def main(descriptor: int) -> NoReturn:
         match pipe.recv():
             case "feed", lines:
                 follower.feed(map(decode_own, lines))
-            case "answers", [now]:
-                found += map(encode, follower.answers(int(now)))
+            case "respond", [now, *lines]:
+                found += map(encode, follower.respond(map(decode_own, lines), int(now)))
             case "snapshot", _:
                 found.append(follower.snapshot())
             case "restore", [data]:

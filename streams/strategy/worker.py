@@ -3,6 +3,9 @@
 A book's position shows whether an entry is its next one. If not, its follower starts from its saved state, reads to the
 journal's end, and answers only then. The library's rules run in the caller's thread. A book with a user's code gets a
 process, and a thread that waits for it.
+
+A writer in this process may `ask` before its commit. A strategy that has seen uncommitted entries is ahead of the log,
+and neither publishes nor saves anything until they are committed.
 """
 
 from __future__ import annotations
@@ -30,7 +33,10 @@ SAVED_BYTES_A_ROUND = 200_000
 """Each multiple of this many bytes in a strategy's snapshot delays the next one by another `SAVE_EVERY_NS`."""
 MAX_WAITING = 200
 """Batches kept for a process that is busy. It reads older ones from the log."""
-RETRY_S, END_S = 1.0, 3.0
+RETRY_S = 1.0
+END_S = 3.0
+ASK_S = 0.05
+"""Seconds for which a commit waits for a user's code. All books of the journal partition wait with it."""
 log = getLogger("quorum.strategy")
 
 
@@ -53,6 +59,9 @@ class StrategyLog(Protocol):
     def publish(self, answers: Sequence[Event]) -> None:
         """Write to `targets`. Answers that get lost are published again."""
 
+    def copy(self, answers: Sequence[Event]) -> None:
+        """Show the readers of `targets` answers that are in the journal already."""
+
     def save(self, saved: StateSaved, position: int) -> None:
         """Store a state."""
 
@@ -66,6 +75,18 @@ class HostedBook:
     def __init__(self, name: str, follower: Follower | FollowerProcess) -> None:
         self.name, self.follower = name, follower
         self.position = self.now = self.save_at = 0
+        self.seq = 0
+        """The last committed entry that the strategy has got."""
+        self._answered_seq = -1
+        self._early: list[Event] = []
+        """The answers to `ask` that no commit has contained."""
+        self.journaled: list[Event] = []
+        """Those that a commit has contained, until they are copied to `targets`."""
+
+    @property
+    def is_ahead(self) -> bool:
+        """Whether the strategy has seen entries that are not committed."""
+        return self.follower.seq > self.seq
 
     def restore(self, saved: StateSaved) -> bool:
         """Continue from a state. Return False and change nothing if it is damaged or not ours."""
@@ -75,24 +96,59 @@ class HostedBook:
             return False
         if is_restored := saved.book == self.name and self.follower.restore(snapshot):
             self.now = saved.observed_at
+            self.seq = self.follower.seq
         return is_restored
 
+    def is_continued_by(self, entries: Sequence[Event]) -> bool:
+        """Return whether no entries are missing before these."""
+        return entries[0].seq <= self.follower.seq + 1
+
+    def ask(self, entries: Sequence[Event], now: int) -> list[Event]:
+        """Pass entries to the strategy before their commit, and return its answers, which are dated `now`."""
+        answers = self.follower.respond(self._unseen(entries), now)
+        self._answered_seq = self.follower.seq
+        self._early += answers
+        return answers
+
     def feed(self, batch: Batch) -> bool:
-        """Pass new journal entries to the strategy. Return False, and pass none, if earlier entries are missing."""
+        """Pass committed entries to the strategy. Return False, and pass none, if earlier entries are missing."""
+        if not self.is_continued_by(batch.entries):
+            return False
+        last = batch.entries[-1]
+        if last.seq > self.seq:
+            if unseen := self._unseen(batch.entries):
+                self.follower.feed(unseen)
+            self.seq = last.seq
+            self.position = batch.end
+            self.now = last.observed_at
+        if self._early:
+            committed = {entry.id for entry in batch.entries}
+            self.journaled += [answer for answer in self._early if answer.id in committed]
+            self._early = [answer for answer in self._early if answer.id not in committed]
+        return True
+
+    def _unseen(self, entries: Sequence[Event]) -> list[Event]:
         seq = self.follower.seq
-        if batch.entries[0].seq <= seq + 1 <= batch.entries[-1].seq:
-            self.follower.feed(batch.entries)
-            self.position, self.now = batch.end, batch.entries[-1].observed_at
-        return batch.entries[0].seq <= seq + 1
+        return [entry for entry in entries if entry.seq > seq]
+
+    def answers(self, now: int) -> list[Event]:
+        """Return what to publish: the answers that have missed their commit, and new ones, which are dated `now`."""
+        answers = self._early
+        self._early = []
+        if self._answered_seq != self.follower.seq:
+            self._answered_seq = self.follower.seq
+            answers += self.follower.answers(now)
+        return answers
 
     def is_retried_by(self, batches: Iterable[Batch]) -> bool:
         """Return whether these entries call for another attempt to load code that could not be loaded.
 
         That is the case if an operator resumes the book without changing its settings, as after trusting its file.
         """
-        follower = self.follower
-        kinds = {type(entry) for batch in batches for entry in batch.entries if entry.seq > follower.seq}
-        return not follower.is_loaded and BookResumed in kinds and BookChangeRequested not in kinds
+        if self.follower.is_loaded:
+            return False
+        kinds = {type(entry) for batch in batches for entry in batch.entries if entry.seq > self.seq}
+        return BookResumed in kinds and BookChangeRequested not in kinds
 
     def save(self, to: StrategyLog, now: int) -> None:
         """Save the state, if there is one."""
@@ -122,6 +178,21 @@ class Followers:
         self.books.pop(name, None)
         self.dropped.add(name)
 
+    def ask(self, name: str, entries: Sequence[Event]) -> list[Event]:
+        """Return the answers of a book's strategy to uncommitted entries; none unless it is up to date and loaded."""
+        book = self.books.get(name)
+        if not (book and book.follower.is_loaded and book.is_continued_by(entries)):
+            return []
+        answers = book.ask(entries, self._answer_time())
+        return [] if name in self.dropped else answers  # new settings may have moved it to a process
+
+    def needs_log(self, name: str, batch: Batch) -> bool:
+        """Return whether `process` would have to read from the log for this batch."""
+        book = self.books.get(name)
+        if book is None:
+            return name not in self.dropped
+        return not book.is_continued_by(batch.entries) or batch.entries[-1].observed_at < self._clock() - BEHIND_NS
+
     def process(self, batches: Iterable[tuple[str, Batch]], starting: Iterable[str] = ()) -> None:
         """Pass each (book name, batch) to that book's strategy, and publish the answers.
 
@@ -130,7 +201,7 @@ class Followers:
         advanced, lost = set[str](), set(starting)
         for name, batch in batches:
             book = self.books.get(name)
-            if book is None or batch.entries[-1].seq > book.follower.seq:
+            if book is None or batch.entries[-1].seq > book.seq:
                 (advanced if book and book.feed(batch) else lost).add(name)
         new = {name: HostedBook(name, self._start(name)) for name in lost - {*self.books, *self.dropped}}
         self.books |= new
@@ -154,10 +225,18 @@ class Followers:
             if names <= self.dropped:
                 return
 
+    def _answer_time(self) -> int:
+        """Dated now, a prompt answer would move the book's time past the bars on their way, and make them late."""
+        return self._clock() - TICK_NS
+
     def _answer(self, books: Sequence[HostedBook]) -> None:
+        books = [book for book in books if not book.is_ahead]
+        self._log.publish([answer for book in books for answer in book.answers(self._answer_time())])
+        for book in books:
+            self._log.copy(book.journaled)
+            book.journaled = []
+
         now = self._clock()
-        # Dated now, a prompt answer would move the book's time past the bars that are on their way, and make them late.
-        self._log.publish([answer for book in books for answer in book.follower.answers(now - TICK_NS)])
         due = (book for book in books if now >= book.save_at and book.follower.is_loaded)
         if unsaved := next(due, None):  # one at a time, because the other books wait meanwhile
             unsaved.save(self._log, now)
@@ -168,8 +247,18 @@ class Followers:
     def close(self) -> None:
         """Save all states."""
         for book in self.books.values():
-            book.save(self._log, self._clock())
+            if not book.is_ahead:
+                book.save(self._log, self._clock())
         self._log.close()
+
+
+class Question:
+    """Uncommitted entries on their way to a strategy's process, and its answers once it is `done`."""
+
+    def __init__(self, entries: Sequence[Event]) -> None:
+        self.entries = entries
+        self.answers: list[Event] = []
+        self.done = threading.Event()
 
 
 class IsolatedBook:
@@ -184,6 +273,9 @@ class IsolatedBook:
         self.thread = threading.Thread(target=self._run, name=self._name, daemon=True)
         self._book, self._connect, self._clock = book, connect, clock
         self._waiting = deque[Batch](maxlen=MAX_WAITING)
+        self._question: Question | None = None
+        """The one that the process has yet to answer."""
+        self._is_up_to_date = False
         self._wake, self._stopping = threading.Event(), threading.Event()
         self._banned: dict[str, str] = {}
         self._crashed_at = -1
@@ -193,6 +285,15 @@ class IsolatedBook:
         """Hand over entries without waiting."""
         self._waiting.append(batch)
         self._wake.set()
+
+    def ask(self, entries: Sequence[Event]) -> Question | None:
+        """Hand over uncommitted entries without waiting. Return None if the process is starting, or behind."""
+        if self._question or not self._is_up_to_date:
+            return None
+        question = Question(entries)
+        self._question = question
+        self._wake.set()
+        return question
 
     def stop(self) -> None:
         """Ask the book's strategy process to save its state and exit. Does not wait."""
@@ -222,17 +323,31 @@ class IsolatedBook:
             self._crashed_at = process.seq
             raise
         finally:
+            self._is_up_to_date = False
+            self._question = None
             process.close()
 
     def _follow(self, followers: Followers) -> None:
         followers.process((), starting=[self._book])
-        while not (self._stopping.is_set() or followers.dropped):
+        self._is_up_to_date = True
+        while not followers.dropped:
+            is_last = self._stopping.is_set()
             self._wake.clear()
+
+            # The question is read first, so that all batches from before it are processed before it.
+            question = self._question
             batches = [self._waiting.popleft() for _ in range(len(self._waiting))]
             if followers.books[self._book].is_retried_by(batches):
                 self._banned.clear()
                 return
             followers.process((self._book, batch) for batch in batches)
+            if question:
+                question.answers = followers.ask(self._book, question.entries)
+                self._question = None
+                question.done.set()
+
+            if is_last:
+                break
             self._wake.wait(1.0)
         self._stopping.set()
         followers.close()
@@ -253,6 +368,27 @@ class Strategies:
         Any other book's strategy starts when its next entry arrives.
         """
         self._followers.process((), starting=names)
+
+    def ask(self, entries: Sequence[Event]) -> list[Event]:
+        """Pass on entries that are about to be committed, and return the answers that come within `ASK_S`.
+
+        If the commit fails, call only `save` and `close`.
+        """
+        own = list(by_book([Batch(entries, 0)]))
+        questions = [self._isolated[name].ask(batch.entries) for name, batch in own if name in self._isolated]
+        answers = [answer for name, batch in own for answer in self._followers.ask(name, batch.entries)]
+        until_s = time.monotonic() + ASK_S
+        for question in filter(None, questions):
+            if question.done.wait(max(until_s - time.monotonic(), 0.0)):
+                answers += question.answers
+        return answers
+
+    def take(self, batch: Batch) -> bool:
+        """Process committed entries, unless that takes reading from the log. Return whether they were processed."""
+        if any(self._followers.needs_log(name, own) for name, own in by_book([batch])):
+            return False
+        self.process([batch])
+        return True
 
     def process(self, batches: Iterable[Batch]) -> None:
         """Take the journal's newest entries. Raises what the log raises; the state is then unusable."""

@@ -27,6 +27,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed, RecordRefused
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
 from quorum.streams.desk import bookhost
 from quorum.streams.embedded import host
@@ -348,7 +349,8 @@ def test_the_strategy_answers_within_the_commit_of_a_bar_and_its_failure_spares_
     rig.trade(3)
     rig.tick()
     rig.host.turn()
-    assert [each.topic for each in rig.host.inbox.oldest(9)] == ["targets"]
+    assert rig.entries(TargetsStated)[-1].saw >= rig.entries(TradeTicked)[-1].seq
+    assert not rig.host.inbox.oldest(9)
     monkeypatch.setattr(rig.strategy._strategies, "process", lambda _: 1 / 0)
     rig.tick()
     rig.host.turn()

@@ -13,16 +13,16 @@ from quorum.connectors.files.trust import trust, trust_folder
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import StrategySaved
-from quorum.schemas.events.targets import StrategyFailed
+from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.storage.book.files import load_book
 from quorum.streams.strategy import process, worker
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import Rig, running
-from tests.support.patience import wait_for
+from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.strategies.rules import rule_book, rule_file
 
 pytestmark = pytest.mark.slow
@@ -75,6 +75,11 @@ def trade(rig: Rig, *prices: float) -> None:
         rig.settle()
 
 
+def process_of(rig: Rig) -> worker.IsolatedBook:
+    assert rig.strategy._strategies
+    return rig.strategy._strategies._isolated["book"]
+
+
 def trusted_book(code: Code) -> Book:
     trust(code)
     return rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})
@@ -91,9 +96,9 @@ def test_a_stateful_numpy_strategy_trades_as_in_a_replay_across_kills(
     with running(load_book(Path("book.yaml")), isolates=True) as rig, monkeypatch.context() as environment:
         environment.setenv("QUORUM_VENUE_X_SECRET", "secret")
         trade(rig, *prices[:20])
-        rig.strategy._strategies._isolated["book"].kill()
+        process_of(rig).kill()
         trade(rig, *prices[20:40])
-        rig.strategy._strategies._isolated["book"].kill()
+        process_of(rig).kill()
         rig.restart()
         trade(rig, *prices[40:])
         assert rig.events(StrategySaved)
@@ -109,6 +114,50 @@ def test_a_stateful_numpy_strategy_trades_as_in_a_replay_across_kills(
     assert live == [(x["action"], float(x["quantity"]), float(x["price"])) for x in replayed]
 
 
+def test_a_bar_its_answer_and_the_order_are_one_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "ASK_S", PATIENCE_S)
+    with running(trusted_book(rule_file("return float(bar.close > 1000)")), isolates=True) as rig:
+        trade(rig, *[1_000.0] * 3, 1_001.0)
+        assert not rig.events(OrderRequested)
+        rig.tick(1_001.0)
+        rig.host.turn()
+        assert [each.side for each in rig.events(OrderRequested)] == ["buy"]
+
+
+def test_an_answer_that_misses_the_commit_follows_once(tmp_path: Path) -> None:
+    gate = tmp_path / "gate"
+    waits = f"while bar.close > 1000 and not os.path.exists({str(gate)!r}): time.sleep(0.01)"
+    code = rule_file(f"{waits}\nreturn float(bar.close > 1000)", "", "import os, time")
+    with running(trusted_book(code), isolates=True) as rig:
+        trade(rig, *[1_000.0] * 3, 1_001.0)
+        last = rig.tick(1_001.0)
+        rig.host.turn()
+        assert rig.entries(TradeTicked)[-1].id == last.id
+        assert not rig.events(OrderRequested)
+
+        gate.touch()
+        turn_until(rig, lambda: rig.events(OrderRequested))
+        trade(rig, 1_001.0, 1_001.0)
+        assert len([each for each in rig.entries(TargetsStated) if each.targets and each.targets[0].legs[0].size]) == 1
+
+
+def test_a_strategy_forgets_a_bar_whose_commit_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "ASK_S", PATIENCE_S)
+    with running(trusted_book(rule_file("return 1.0 if bar.close > 1000 else last")), isolates=True) as rig:
+        trade(rig, *[1_000.0] * 3)
+        rig.tick(1_001.0)
+        rig.tick(1_000.0)
+        with monkeypatch.context() as broken, pytest.raises(ZeroDivisionError):  # noqa: PT012
+            broken.setattr(rig.host, "_commit", lambda _: 1 / 0)
+            rig.host.turn()
+
+        rig.host.inbox.remove(len(rig.host.inbox.oldest(9)))
+        rig.host.recover()
+        trade(rig, *[1_000.0] * 6)
+        assert not rig.events(OrderRequested)
+        assert not rig.entries(StrategyFailed)
+
+
 @pytest.mark.parametrize(("fault", "words"), [("os._exit(1)", "has crashed"), ("print('x' * 99)", "has not answered")])
 def test_code_that_crashes_or_hangs_leaves_commands_working_and_can_be_replaced(
     fault: str, words: str, monkeypatch: pytest.MonkeyPatch
@@ -117,7 +166,7 @@ def test_code_that_crashes_or_hangs_leaves_commands_working_and_can_be_replaced(
     with running(trusted_book(code), isolates=True) as rig:
         trade(rig, *[1_000.0] * 4)
         assert rig.position
-        isolated = rig.strategy._strategies._isolated["book"]
+        isolated = process_of(rig)
         monkeypatch.setattr(process, "HUNG_S", 300.0 if "exit" in fault else 3.0)
         rig.trade(2, 1_001.0)
         rig.command(KillSwitchPulled, reason="test")

@@ -185,7 +185,9 @@ def test_a_changed_book_publishes_its_new_decisions(kafka: Kafka) -> None:
 def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     last = publish(kafka, HISTORY, 7)
     monkeypatch.setattr("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", 0)
-    assert not process_all(kafka)._snapshots._producer.flush(PATIENCE_S)  # the desk does not wait for snapshots
+    producer = process_all(kafka)._snapshots._producer
+    assert producer is not None
+    assert not producer.flush(PATIENCE_S)  # the desk does not wait for snapshots
     saved = [message.value() for message in read_back(kafka, SNAPSHOTS, PARTITION, 0)]
     assert len(saved) > len(last) // 2
     reads: list[tuple[str, int]] = []

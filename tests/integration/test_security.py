@@ -19,7 +19,8 @@ from msgspec import structs
 from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.desk import app as application
+from quorum.streams.agent_parts import DeskPart
+from quorum.streams.desk import agent as application
 from quorum.streams.kafka import cluster
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.lag import bounds_of
@@ -121,7 +122,7 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
         return 0
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
-    app = application.make_app(kafka, application.DeskAgent(kafka, []), data_dir=folder)
+    app = DeskPart(kafka, "").create_app(data_dir=folder)
     app.in_worker, app.loop = True, loop
     app.finalize()
     await app.start()

@@ -1,94 +1,119 @@
-"""Which journal offsets the desk's consumer commits, and what it keeps in memory."""
+"""Quorum's Faust application: its agents, the offsets that they commit, and how it stops."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
-from dataclasses import dataclass
-from types import SimpleNamespace
-from typing import Any, ClassVar
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from aiokafka import ConsumerRecord
 from faust.types import TP
-from hypothesis import given
-from hypothesis import strategies as st
 
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.desk.app import DeskAgent, make_app
+from quorum.streams.app import create_app
+from quorum.streams.desk.agent import DeskAgent
+from quorum.streams.kafka.faust.fetching import Fetched
+from quorum.streams.kafka.faust.journal import JournalHandler
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.processing.windows import Mark
+from quorum.streams.processing.workers import PartitionState, WindowHandler
+from tests.support.connectors.processed.trades import AT, trade
+from tests.support.streams.windows import KEY, tick
 
 PLACE = TP(JOURNAL, 0)
-TURN = 10
-"""Number of records between two commits."""
 
 
-@dataclass(eq=False)
-class Message:
-    """A record with only the fields that reading and acknowledging need."""
-
-    topic: ClassVar[str] = JOURNAL
-    tp: ClassVar[TP] = PLACE
-    offset: int
-    acked: bool = False
+def make_app(kafka: Kafka, agent: Any) -> Any:
+    return create_app(kafka, "desk", desk=JournalHandler(kafka, agent))
 
 
-async def positions(offsets: list[int]) -> tuple[list[int], list[int]]:
-    """Let the desk's consumer read and acknowledge records at these offsets.
-
-    Return, after every `TURN` records, the offset that it would commit and the number of offsets still in memory.
-    """
-    app: Any = make_app(Kafka(), Mock())
-    app.loop = asyncio.get_running_loop()
-    app.finalize()
-    app.topics.acks_enabled_for = lambda _: True  # as if the agent were listening
-    consumer, fetcher = app.consumer, SimpleNamespace(_stopped=asyncio.Event())
-    committed, retained = [], []
-
-    async def getmany(**_: float) -> AsyncIterator[tuple[TP, Message]]:
-        for number, offset in enumerate(offsets, start=1):
-            yield PLACE, Message(offset)
-            if number % TURN == 0:
-                consumer._committed_offset |= consumer._filter_committable_offsets([PLACE])
-                committed.append(consumer._committed_offset[PLACE])
-                retained.append(len(consumer._acked[PLACE]) + len(consumer._acked_index[PLACE]))
-        fetcher._stopped.set()
-
-    async def done(message: Message) -> None:
-        consumer.ack(message)
-
-    consumer.getmany, consumer.callback = getmany, done
-    try:
-        await consumer._drain_messages(fetcher)
-    finally:
-        consumer._thread.thread_loop.close()  # its thread was never started
-    return committed, retained
+def fetch_of(place: TP, values: dict[int, bytes]) -> Fetched:
+    """Return a fetch with these values, by offset."""
+    records = [ConsumerRecord(*place, offset, 0, 0, None, value, None, 0, 0, ()) for offset, value in values.items()]
+    return Fetched(place, 0, min(values), records, max(values) + 1)
 
 
-@pytest.mark.slow
-@given(st.lists(st.integers(1, 3), min_size=4 * TURN, max_size=12 * TURN))
-def test_transaction_markers_neither_delay_commits_nor_use_memory(steps: list[int]) -> None:
-    """A marker ends each transaction and takes an offset: records are 2 apart, or more if one was aborted."""
-    offsets = [sum(steps[:number]) for number in range(len(steps))]
-    committed, retained = asyncio.run(positions(offsets))
-    assert committed == [offset + 1 for offset in offsets[TURN - 1 :: TURN]]
-    assert not any(retained)
+def test_the_command_faust_lists_the_agents(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "faust", "-A", "quorum.streams.app", "agents"]
+    listed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+    for name in ("decide_orders", "run_strategies", "build_bars", "measure_sentiment"):
+        assert name in listed
+
+
+@pytest.mark.parametrize(("handler_name", "agent_name"), [("desk", "decide_orders"), ("strategies", "run_strategies")])
+def test_a_journal_agent_commits_what_it_has_processed_and_skips_what_it_does_not_need(
+    handler_name: str, agent_name: str
+) -> None:
+    seen: list[int] = []
+
+    def process(_partition: int, records: Iterable[JournalRecord]) -> int:
+        seen.extend(each.offset for each in records)
+        return 90
+
+    handler = JournalHandler(Kafka(), Mock(process=process))
+    consumer = handler.consumer = AsyncMock()
+
+    async def run() -> None:
+        handlers: dict[str, Any] = {handler_name: handler}
+        app: Any = create_app(Kafka(), "group", **handlers)
+        app.finalize()
+        app.flow_control.resume()
+        async with app.agents[agent_name].test_context() as agent:
+            await agent.put(fetch_of(PLACE, {4: b"a", 6: b"b"}))  # a transaction's marker has the offset 5
+            assert list(agent.results.values()) == [90]
+        await handler.commit()
+        await handler.commit()
+
+    asyncio.run(run())
+    assert seen == [4, 6]
+    consumer.skip_to.assert_awaited_once_with(PLACE, 90)
+    consumer.commit_with_note.assert_awaited_once_with({PLACE: 7}, "")
+
+
+@pytest.mark.parametrize(("generation", "is_used"), [(0, True), (7, False)])
+def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_overtaken_its_fetch(
+    generation: int, is_used: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ticks = {n: encode(tick(trade(KEY, n, n * NS_PER_MIN // 4))) for n in range(8)}
+    fetched = fetch_of(TP("ticks", 0), ticks)._replace(generation=generation)
+    published: list[Event] = []
+    monkeypatch.setattr("quorum.streams.processing.workers.Publisher", lambda _: Mock(send=published.append))
+    monkeypatch.setattr("quorum.streams.processing.workers.SETTLE_S", 0)
+    monkeypatch.setattr(WindowHandler, "_read_states", lambda *_: {("ticks", 0): PartitionState(-1, Mark(), 0, 8)})
+    monkeypatch.setattr(WindowHandler, "_read_ends", lambda _: {("ticks", 0): 8})
+    handler = WindowHandler(Kafka(), "bars", group="group", start="earliest")
+
+    async def run() -> None:
+        app: Any = create_app(Kafka(), "group", bars=handler)
+        app.finalize()
+        app.flow_control.resume()
+        await handler.start_offsets({fetched.place}, 0)
+        async with app.agents["build_bars"].test_context() as agent:
+            await agent.put(fetched)
+
+    asyncio.run(run())
+    assert [(type(each), each.occurred_at) for each in published] == [(BarClosed, AT + NS_PER_MIN)] * is_used
 
 
 def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.desk.app.Publisher", Mock())
+    monkeypatch.setattr("quorum.streams.desk.agent.Publisher", Mock())
     agent, desks = DeskAgent(Kafka()), {n: Mock() for n in range(4)}
     agent.partitions.update(desks)
 
-    async def rebalance() -> None:
-        app: Any = make_app(Kafka(), agent)
-        for assigned, processed in (([0], 1), ([0, 1, 2], 2)):  # a record of 1 was on its way
-            await app.on_partitions_assigned.send({TP(JOURNAL, n) for n in assigned})
-            agent.process(processed, [])
-
-    asyncio.run(rebalance())
+    for assigned, processed in (({0}, 1), ({0, 1, 2}, 2)):  # a record of 1 was on its way
+        agent.on_assigned(assigned)
+        agent.process(processed, [])
     agent.save()
     assert [n for n, desk in desks.items() if desk.close.called] == [0, 2]
 
@@ -123,6 +148,9 @@ def test_only_a_bug_in_an_agent_logs_a_traceback(error: type[Exception], caplog:
 
 
 def test_the_desk_tries_every_broker_of_the_list() -> None:
-    app: Any = make_app(Kafka(bootstrap="one:1, SSL://two:2,[::1]:3,"), Mock())
+    async def build() -> Any:  # or Faust would open an event loop of its own
+        return make_app(Kafka(bootstrap="one:1, SSL://two:2,[::1]:3,"), Mock())
+
+    app = asyncio.run(build())
     for transport in (app.transport, app.producer_transport):
         assert [(url.host, url.port) for url in transport.url] == [("one", 1), ("two", 2), ("::1", 3)]

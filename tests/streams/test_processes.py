@@ -38,14 +38,20 @@ Child("desk", job, Health("w")).run(threading.Event())
 
 @pytest.mark.parametrize("roles", [ROLES, ROLES[:3], ("desk",), ("sequencer",), ()])
 @pytest.mark.parametrize("count", [1, 2, 3, 5, 64])
-def test_every_role_runs_once_and_only_desks_more_often(roles: tuple[Role, ...], count: int) -> None:
+def test_every_role_runs_once_and_only_those_with_a_desk_more_often(roles: tuple[Role, ...], count: int) -> None:
     own, children = spread(roles, count)
-    assert sorted(own + [role for role, suffix in children if not suffix]) == sorted(roles)
-    assert len(set(children)) == len(children) == (min(count, len(roles) + PARTITIONS - 1) - 1) * ("desk" in roles)
+    assert sorted(own + [role for group, suffix in children if not suffix for role in group]) == sorted(roles)
+    assert len(set(children)) == len(children) < count
+    assert {group for group, suffix in children if suffix} <= {("desk",), ("sequencer", "strategy")}
+    assert all(("sequencer" in each) == ("strategy" in each) for each, _ in children)
+
+
+def test_no_role_has_more_processes_than_there_are_partitions() -> None:
+    assert len(spread(["desk"], 64)[1]) == PARTITIONS - 1
 
 
 @pytest.mark.parametrize(
-    ("books", "cores", "count"), [(200, 1, 1), (1, 2, 2), (200, 2, 3), (0, 64, 5), (50, 64, 5), (51, 64, 6)]
+    ("books", "cores", "count"), [(200, 1, 1), (1, 2, 2), (200, 2, 3), (0, 64, 4), (50, 64, 4), (51, 64, 6)]
 )
 def test_processes_follow_cores_and_books(books: int, cores: int, count: int) -> None:
     assert useful_processes(ROLES, books, cores) == count

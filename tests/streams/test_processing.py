@@ -9,15 +9,17 @@ from typing import Any, cast
 
 import pytest
 from aiokafka.coordinator.protocol import ConsumerProtocolMemberMetadata
+from faust.types import TP
 
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
+from quorum.streams.agent_parts import ProcessingPart
 from quorum.streams.kafka.faust.fetching import Fetched, OneWorker
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import Place
 from quorum.streams.processing.windows import Mark, bar_windows
-from quorum.streams.processing.workers import PartitionState, ProcessingPart, Processor
+from quorum.streams.processing.workers import PartitionState, Processor
 from tests.support.connectors.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
 
@@ -28,7 +30,7 @@ def fetched(start: int, end: int, first: int | None = None) -> Fetched:
     """Return the records from `first`, or `start`, to `end`."""
     first = start if first is None else first
     records = [SimpleNamespace(offset=n, value=encode(EVENTS[n])) for n in range(first, end)]
-    return Fetched(start, cast("Any", records), end)
+    return Fetched(TP("ticks", 0), 1, start, cast("Any", records), end)
 
 
 def begun(position: PartitionState = PartitionState(-1, Mark(), 0, len(EVENTS)), start: Any = "earliest") -> Processor:  # noqa: B008 - frozen
@@ -64,7 +66,9 @@ def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed:
         else:
             start = processor.next_offsets.setdefault(place, 0)
             end = random.randint(start, ends[place])
-            bars += processor.process(place, Fetched(start, cast("Any", topic[place][start:end]), end))
+            bars += processor.process(
+                place, Fetched(TP("ticks", 0), 1, start, cast("Any", topic[place][start:end]), end)
+            )
             bars += processor.set_ends(ends, ends) if processor.needs_ends else ()
     assert bars == process(begun(), fetched(0, len(EVENTS)))
 
@@ -84,7 +88,7 @@ def test_detects_a_missing_fetch() -> None:
 
 def test_accepts_offsets_without_records() -> None:
     processor = begun()
-    process(processor, fetched(0, 5), Fetched(5, (), 7), fetched(7, 9, first=8))
+    process(processor, fetched(0, 5), Fetched(TP("ticks", 0), 1, 5, (), 7), fetched(7, 9, first=8))
     assert processor.next_offsets == {PLACE: 9}
 
 
@@ -114,7 +118,7 @@ def members(app: Any, held: Mapping[str, bool]) -> dict[str, ConsumerProtocolMem
 
 @pytest.mark.parametrize("holder", ["a", "b", "c"])
 def test_one_worker_keeps_all_text_partitions(holder: str) -> None:
-    app = ProcessingPart(Kafka(), "sentiment", start="earliest").make_app()
+    app = ProcessingPart(Kafka(), "sentiment", start="earliest").create_app()
     cluster = SimpleNamespace(partitions_for_topic=lambda _: {0, 1})
     assigned = OneWorker(app).assign(cast("Any", cluster), members(app, {name: name == holder for name in "abc"}))
     places = {name: {(topic, n) for topic, ns in each.assignment for n in ns} for name, each in assigned.items()}

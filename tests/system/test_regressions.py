@@ -14,7 +14,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.desk.app import DeskAgent
+from quorum.streams.desk.agent import DeskAgent
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.writer import Journal

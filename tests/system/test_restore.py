@@ -36,7 +36,7 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.log import FileLog
 from quorum.streams.desk import bookhost, worker
-from quorum.streams.desk.app import DeskAgent
+from quorum.streams.desk.agent import DeskAgent
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.journal.registry import Registry
@@ -55,7 +55,7 @@ from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.paper.rebuild import REBUILT
-from quorum.streams.strategy.app import StrategyAgent
+from quorum.streams.strategy.agent import StrategyAgent
 from quorum.streams.supervision import Part, Turns, until_stopped
 from tests.support.executor.world import ACCOUNT
 from tests.support.system import threads

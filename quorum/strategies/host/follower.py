@@ -133,6 +133,11 @@ class Follower:
             found.append(replace(answer, book=desk.book.name, observed_at=max(now, answer.occurred_at), **more))
         return found
 
+    def respond(self, entries: Iterable[Event], now: int) -> list[Event]:
+        """Process the newest entries, and return the outputs to publish."""
+        self.feed(entries)
+        return self.answers(now)
+
     # One entry
 
     def _follow(self, entry: Event) -> None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
 from typing import Any, TypeVar
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
@@ -18,8 +19,9 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS, TOPIC_OF
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.strategy import Strategy
+from quorum.streams.embedded.strategy import strategy_on
 from quorum.streams.ops.changes import change_request
+from quorum.streams.strategy.worker import Strategies
 from tests.support.agents.builders import BTC, at, make_book
 from tests.support.cli.commands import quorum
 
@@ -31,6 +33,10 @@ BOOK = make_book(
     risk={"manual_trades": True},
     venue={"latency_ms": 5},
 )
+
+
+IN_THIS_PROCESS = staticmethod(lambda _: "")
+"""Objects to no book's code."""
 
 
 class Rig:
@@ -47,18 +53,17 @@ class Rig:
 
     def _start(self) -> None:
         self.log.inbox = None
-        self.host = Host(self.log, lambda: self.now)
+        self.strategy = strategy_on(self.log, lambda: self.now)
+        self.host = Host(self.log, lambda: self.now, strategy=self.strategy)
         self.host.recover()
-        self.strategy = Strategy(self.log, lambda: self.now)
-        if not self._isolates:
-            vars(self.strategy._strategies)["_isolate"] = lambda _: ""
 
     def turn(self, **options: bool) -> None:
         """Journal what waits, and then the strategy's answer. A process answers in its own time."""
-        self.host.turn(**options)
-        self.strategy.turn()
-        if self.host.inbox.oldest(1):
+        with nullcontext() if self._isolates else patch.object(Strategies, "_isolate", IN_THIS_PROCESS):
             self.host.turn(**options)
+            self.strategy.turn()
+            if self.host.inbox.oldest(1):
+                self.host.turn(**options)
 
     def stamp(self) -> dict[str, Any]:
         return {"id": f"input-{next(self._numbers)}", "occurred_at": self.now, "observed_at": self.now}

@@ -10,7 +10,6 @@ import pytest
 
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.embedded import log as embedded_log
-from quorum.streams.embedded.strategy import Strategy
 from quorum.streams.supervision import Threads
 from tests.support.embedded.rig import Rig
 from tests.support.patience import PATIENCE_S
@@ -28,9 +27,9 @@ def recently(seconds: int = 600) -> int:
 @contextmanager
 def turning(rig: Rig) -> Iterator[None]:
     """Let the host take its own turns, by the real clock."""
-    rig.host._steady = rig.host._latest = time.time_ns
+    rig.host._steady = rig.host._latest = rig.strategy._clock = time.time_ns
     with Threads() as threads:
         threads.run_once("host", rig.host)
-        threads.run_once("strategy", Strategy(rig.log, time.time_ns))
+        threads.run_once("strategy", rig.strategy)
         yield
     assert not threads.failures

@@ -19,10 +19,9 @@ from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, TARGETS, VERDICTS
-from quorum.streams.live import DeskPart
+from quorum.streams.agent_parts import DeskPart, StrategyPart
 from quorum.streams.monitoring.logs import extra_fields
 from quorum.streams.paper.executor import PaperExecutor
-from quorum.streams.strategy.app import StrategyPart
 from quorum.streams.strategy.process import FollowerProcess
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults

@@ -19,12 +19,14 @@ from logging import getLogger
 from queue import SimpleQueue
 from types import FunctionType, SimpleNamespace
 from typing import Any
+from unittest.mock import patch
+from weakref import WeakValueDictionary
 
 import confluent_kafka
 from confluent_kafka import admin
 
 from quorum.runtime.crashes import note_crash
-from quorum.streams.kafka import records
+from quorum.streams.kafka import cluster, records
 from quorum.streams.shutdown import end_process
 from tests.support.system import threads
 from tests.support.system.kafka.broker import Broker
@@ -83,7 +85,8 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
             namespace[name] = by_id[id(real)]
         for function, values in defaults:
             function.__defaults__ = tuple(by_id.get(id(value), value) for value in values)
-        yield
+        with patch.object(cluster, "_WATCHING", WeakValueDictionary()):  # an earlier run has another broker
+            yield
     finally:
         for namespace, name, real in names:
             namespace[name] = real

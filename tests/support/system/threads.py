@@ -92,6 +92,15 @@ class Semaphore(_Watched):
         self._is_held = True
 
     def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def acquire(self, *, blocking: bool) -> bool:
+        assert not blocking, "a role that waits uses `with`"
+        was_free = not self._is_held
+        self._is_held = True
+        return was_free
+
+    def release(self) -> None:
         self._is_held = False
         self._changed()
 

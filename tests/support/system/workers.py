@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import Any, Generic, TypeVar, cast
 
 from confluent_kafka import KafkaException, Message, TopicPartition
-from faust.types import TP
 
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.venues.protocol import Venue
@@ -17,7 +16,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.follower import Follower
-from quorum.streams.desk.app import DeskAgent
+from quorum.streams.desk.agent import DeskAgent
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
@@ -28,7 +27,7 @@ from quorum.streams.lake.archiver import Archiver
 from quorum.streams.live import ROLES, Worker
 from quorum.streams.monitoring.health import Health
 from quorum.streams.shutdown import END_S
-from quorum.streams.strategy.app import StrategyAgent
+from quorum.streams.strategy.agent import StrategyAgent
 from quorum.streams.strategy.process import ProcessLostError
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.consumer import Consumer
@@ -40,7 +39,7 @@ from tests.support.system.threads import Event, Time
 A = TypeVar("A", DeskAgent, StrategyAgent)
 KAFKA = Kafka(bootstrap="simulated")
 COMMIT_EVERY_S, MAX_RECORDS = 1.0, 50
-"""As in `streams.desk.app.make_app`."""
+"""As in `streams.kafka.faust.application`."""
 MAX_SKEW_AT_START_NS = 30 * NS_PER_S
 """A worker cannot know that it has started with a wrong clock, and may need twice the error to recover."""
 
@@ -196,8 +195,7 @@ class StrategyLoop(FaustLoop[StrategyAgent]):
 
     def _rewind(self, assigned: list[int]) -> None:
         super()._rewind(assigned)
-        with suppress(StopIteration):  # the coroutine awaits nothing
-            self._agent.on_assigned(None, {TP(JOURNAL, n) for n in assigned}).send(None)
+        self._agent.on_assigned(set(assigned))
 
 
 class StrategyProcess(Follower):

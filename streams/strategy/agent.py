@@ -1,4 +1,4 @@
-"""The Faust application of the role `strategy`: an agent on the journal that writes to `targets`.
+"""Passes the journal to the strategies, for the Faust agent `run_strategies`. They answer on `targets`.
 
 Two workers that both believe they have a partition give the same answers under the same ids, and the sequencer takes
 each once. If their answers differ, the journal shows that to one of them, which then blocks the book's entries.
@@ -8,32 +8,34 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
-from pathlib import Path
-
-import faust
-from faust.types import TP
+from functools import cached_property, partial
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.operations import StateSaved
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES
-from quorum.streams.desk.app import make_app
 from quorum.streams.desk.snapshots import Snapshots, restore
-from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_record, read_back
 from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import ALREADY_JOURNALED
 from quorum.streams.strategy.worker import Batch, HostedBook, Strategies
-from quorum.streams.supervision import Turns
 
 
 class PartitionLog:
     """The `StrategyLog` on Kafka: reads one journal partition, and writes its strategies' targets and snapshots."""
 
     def __init__(self, kafka: Kafka, partition: int, clock: Callable[[], int]) -> None:
-        self._kafka, self._partition = kafka, partition
-        self._publisher, self._snapshots = Publisher(kafka, clock), Snapshots(kafka)
+        self._kafka = kafka
+        self._partition = partition
+        self._clock = clock
+        self._snapshots = Snapshots(kafka)
+
+    @cached_property
+    def _publisher(self) -> Publisher:
+        """The publisher of `targets`, which connects only when a strategy has something to say."""
+        return Publisher(self._kafka, self._clock)
 
     def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
         return restore(self._kafka, self._partition, books, topic=STRATEGY_STATES)
@@ -43,9 +45,16 @@ class PartitionLog:
             yield Batch(entries_of(message), (message.offset() or 0) + 1)
 
     def publish(self, answers: Sequence[Event]) -> None:
+        for answer in answers:
+            self._publisher.send(answer)
         if answers:
-            self._publisher.publish(answers)
+            self._publisher.poll()
         self._snapshots.poll()
+
+    def copy(self, answers: Sequence[Event]) -> None:
+        for answer in answers:
+            if type(answer) is not TargetsStated or answer.targets:
+                self._publisher.send(answer, (ALREADY_JOURNALED, b""), is_watched=False)
 
     def save(self, saved: StateSaved, position: int) -> None:
         self._snapshots.save(saved, position)
@@ -64,9 +73,9 @@ class StrategyAgent:
         """Offset of each partition's newest record at that time."""
         self._is_idle = True
 
-    async def on_assigned(self, _app: object, assigned: set[TP], **_: object) -> None:
+    def on_assigned(self, partitions: set[int]) -> None:
         """Release the partitions that other workers have after a rebalance."""
-        for partition in self.partitions.keys() - {place.partition for place in assigned}:
+        for partition in self.partitions.keys() - partitions:
             self.partitions.pop(partition).close()
 
     def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
@@ -95,25 +104,3 @@ class StrategyAgent:
         """End the strategies' processes."""
         while self.partitions:
             self.partitions.popitem()[1].close()
-
-
-class StrategyPart(FaustPart):
-    """Runs the application as a part of the worker."""
-
-    def __init__(self, kafka: Kafka, name: str, clock: Callable[[], int] = time.time_ns) -> None:
-        self._kafka, self._name, self._agent = kafka, name, StrategyAgent(kafka, clock)
-
-    def make_app(self, data_dir: Path | None = None) -> faust.App:
-        return make_app(self._kafka, self._agent, group="strategy", worker=self._name, data_dir=data_dir)
-
-    def turns(self) -> Turns:
-        try:
-            yield from super().turns()
-        finally:
-            self.close()
-
-    def close(self) -> None:
-        self._agent.close()
-
-    def save(self) -> None:
-        self._agent.save()

@@ -15,7 +15,7 @@ from quorum.agents.common.triggers import has_reached, level_of
 from quorum.agents.executor import auctions, buying_power
 from quorum.agents.executor.log import accept, end
 from quorum.agents.executor.messages import Find, ReadHoldings, ReadOrders, ReadQuote
-from quorum.agents.executor.protection import KEPT, covers
+from quorum.agents.executor.protection import KEPT, covers, stops_wait_for_add
 from quorum.agents.executor.state import (
     BALANCE_TOLERANCE,
     MAX_FAILURES,
@@ -52,7 +52,10 @@ MAX_SHORTFALL = Decimal("0.02")
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
 UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
-BESIDE_STOP = "the venue takes no add beside the position's stop, as a possible wash trade"
+STOPS_WAIT_NS = 10 * NS_PER_S
+"""Longest time for which a position's stops leave a one-sided market, so that an add can be sent and fill."""
+BESIDE_STOP = "the venue lets no add rest beside the position's stop, as a possible wash trade; add at the market"
+STOP_STAYED = "the position's stop could not be taken down in time for the add"
 AWAITS_SALE = "the orders that would free the buying power for it have not filled yet"
 BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
 
@@ -90,7 +93,8 @@ def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
         return UNREADABLE
     if state.is_stopping and _stops(inst, order):
         return "the executor was stopped, and a fill would have had no stop"
-    if any(placed.order is order and placed.is_steady for placed in in_the_way(inst)):
+    blocking = in_the_way(inst, stops_wait=stops_wait_for_add(state, inst))
+    if any(placed.order is order and placed.is_steady for placed in blocking):
         return BESIDE_OWNER if inst.foreign else "the venue takes no stop or exit while an entry is open"
     return AGAINST_OWNER if _is_against_owner(inst, order) else ""
 
@@ -103,13 +107,15 @@ def exposed(inst: InstrumentState) -> list[Placed]:
     return [placed for placed in inst.live.values() if placed.order.role == "entry" and _stops(inst, placed.order)]
 
 
-def in_the_way(inst: InstrumentState) -> list[Placed]:
+def in_the_way(inst: InstrumentState, *, stops_wait: bool = False) -> list[Placed]:
     """Return the entry orders to cancel before a stop or an exit, at a venue that forbids open buys and
-    sells at once.
+    sells at once. While the `stops_wait`, only exits count.
     """
     if not inst.market.is_one_sided:
         return []
-    due = [each.order for each in covers(inst) if each.order.role == "stop" or each.order.is_triggered]
+    due = [
+        each.order for each in covers(inst) if (each.order.role == "stop" and not stops_wait) or each.order.is_triggered
+    ]
     due += (o for o in inst.orders.values() if o.is_wanted and (o.is_market_exit or (o.is_limit_exit and o.passed_at)))
     entries = (placed for placed in inst.live.values() if placed.order.role == "entry")
     return [each for each in entries if inst.foreign or any(o.request.side != each.placement.side for o in due)]
@@ -194,13 +200,12 @@ def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) 
         end(state, order, OrderCanceled, NO_ROOM)
     elif not (order.lacks_power and buying_power.will_grow(state)):
         quantity = floor_to_step(power / unit, inst.market.lot_size) if order.lacks_power else quantity
-        if _admit(state, inst, order, quantity, unit, held):
+        if _admit(state, inst, order, quantity, unit, held) and _clear_stops(state, inst, order, price):
             yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held, min(cash, power))], order.arrival)
 
 
 def _admit(state: State, inst: InstrumentState, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> bool:
     """Return whether the account can take an entry of this size. If not, end the entry."""
-    stops = (each for each in inst.live.values() if each.order.role == "stop")
     if quantity <= ZERO:
         end(
             state,
@@ -210,9 +215,33 @@ def _admit(state: State, inst: InstrumentState, order: Order, quantity: Decimal,
         )
     elif breach := _breach(state, inst, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
-    elif inst.market.is_one_sided and any(stop.placement.side != order.request.side for stop in stops):
-        end(state, order, OrderCanceled, DECLINED + BESIDE_STOP)
     return not order.is_ended
+
+
+def _clear_stops(state: State, inst: InstrumentState, order: Order, price: Decimal) -> bool:
+    """Return whether no stop keeps an entry out of a one-sided market. Otherwise have the stops make way, or end it.
+
+    They make way once, and only for an add that can fill at once.
+    """
+    request = order.request
+    stops = (each for each in inst.live.values() if each.order.role == "stop")
+    if not inst.market.is_one_sided or all(stop.placement.side == request.side for stop in stops):
+        return True
+
+    would_rest = request.limit_price and (price - request.limit_price) * SIGN[request.side] > ZERO
+    if would_rest or request.post_only:
+        end(state, order, OrderCanceled, DECLINED + BESIDE_STOP)
+    elif 0 < order.stops_wait_until <= state.now:
+        end(state, order, OrderCanceled, STOP_STAYED)
+    elif inst.may_close and not _is_clearing(state):
+        order.stops_wait_until = state.now + STOPS_WAIT_NS
+    return False
+
+
+def _is_clearing(state: State) -> bool:
+    """Return whether stops are making way for an add that is not sent yet. Instruments take turns at that."""
+    orders = (order for inst in state.instruments.values() for order in inst.orders.values())
+    return any(order.is_wanted and not order.placements and state.now < order.stops_wait_until for order in orders)
 
 
 def _auction_limit(

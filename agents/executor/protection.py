@@ -350,6 +350,8 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
         stops = [each for each in stops if not each.order.is_triggered or _tradable(inst, each.quantity)]
         stops = [each for each in stops if not _displaces(inst, closer, each.order)]
+    if stops_wait_for_add(state, inst):
+        stops = []
     for placed in inst.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
             stop = inst.live.get(placed.partner) if placed.order.role == "target" else placed
@@ -368,6 +370,16 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     if (limits := _held_limits(state, inst)) or active:
         every = POLL_NS if not limits and all(rests(inst, cover) for cover in active) else WATCH_NS
         yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
+
+
+def stops_wait_for_add(state: State, inst: InstrumentState) -> bool:
+    """Return whether the stops stay off the venue for a few seconds, because it would refuse an add beside them.
+
+    The executor watches their prices meanwhile. One that is reached ends the wait.
+    """
+    if state.is_stopping or any(order.is_triggered for order in inst.orders.values()):
+        return False
+    return any(order.is_wanted and state.now < order.stops_wait_until for order in inst.orders.values())
 
 
 def _moved(inst: InstrumentState, placed: Placed, stops: list[Cover]) -> Amendment | None:

@@ -114,6 +114,8 @@ class Order(Struct, eq=False):
     """Whether a price ahead of its auction has ruled an entry out. It is judged again at its `place_from`."""
     lacks_power: bool = False
     """Whether the buying power was too low for an entry when that was last sized."""
+    stops_wait_until: int = 0
+    """For an add in a one-sided market: until when the position's stops stay off the venue for it; 0 before that."""
     unsought: list[str] = []
     """The series in which the venue may have an order with its next `unlogged_id`."""
 

@@ -177,15 +177,54 @@ def test_an_entry_that_is_refused_as_a_day_trade_is_tried_once(world: Stocks) ->
     assert (submit.call_count, "pattern day trading" in world.alerts()[0]) == (1, True)
 
 
-def test_an_add_beside_a_stop_is_dropped_and_the_stop_stays(world: Stocks) -> None:
-    for weight in 0.205, 0.405:
-        world.weigh(None, Levels(stop_pct=10), A=weight)
+def stops_of(world: Stocks) -> list[tuple[Decimal, Decimal | None]]:
+    return [(each.left, each.placement.trigger_price) for each in world.engine.open_orders()]
+
+
+def add_without_sellers(world: Stocks) -> None:
+    """Hold 20 shares with a stop, and run until an add of 20 waits at the broker in its place."""
+    world.weigh(None, Levels(stop_pct=10), A=0.205)
+    world.trade()
+    world.move(Decimal(0), A=100)
+    world.weigh(None, Levels(stop_pct=10), A=0.405)
+    for _ in range(8):
+        if [each.placement.side for each in world.engine.open_orders()] == ["buy"]:
+            return
+        world.run(1)
+    raise AssertionError("the add is not sent")
+
+
+def test_a_rebalance_with_stops_sells_and_buys_and_every_share_has_its_stop(world: Stocks) -> None:
+    for weights in {"A": 0.205, "B": 0.705}, {"A": 0.705, "B": 0.205}:
+        world.weigh(None, Levels(stop_pct=10), **weights)
         world.trade()
-    assert [(each.left, each.placement.trigger_price) for each in world.engine.open_orders()] == [
-        (Decimal(20), Decimal(90))
-    ]
-    assert "wash trade" in world.alerts()[0]
+    assert world.held() == [70, 20, 0]
+    assert sum(left for left, _ in stops_of(world)) == 90
+    assert not world.alerts()
     world.check_at_rest()
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_the_stop_returns_within_seconds_if_an_add_does_not_fill(world: Stocks, is_restarted: bool) -> None:
+    add_without_sellers(world)
+    if is_restarted:
+        world.restart()
+    seen = []
+    for _ in range(12):
+        world.run(1)
+        seen.append(stops_of(world))
+    assert [(20, 90)] in seen
+    assert world.held()[0] == 20
+
+
+def test_a_stop_that_is_reached_while_it_makes_way_for_an_add_closes_the_position(world: Stocks) -> None:
+    add_without_sellers(world)
+    world.move(Decimal(0), A=85)
+    world.run(4)
+    assert [each.placement.side for each in world.engine.open_orders()] == ["sell"]
+    world.move(A=85)
+    world.trade()
+    assert world.held()[0] == 0
 
 
 def test_a_purchase_that_does_not_fill_is_canceled_even_after_a_restart(world: Stocks) -> None:

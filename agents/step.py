@@ -21,6 +21,7 @@ from quorum.agents.commands import manual_trades
 from quorum.agents.common.bars import BAR_POLL_NS, Candle
 from quorum.agents.common.frame import Row, row_of
 from quorum.agents.common.money import CONTEXT
+from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import NO_LONGER_FITS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus import voting
@@ -171,6 +172,17 @@ def is_current(desk: Desk, holding: Holding) -> bool:
     return not (desk.answers.unanswered and strategy.is_awaited(desk, holding))
 
 
+def may_exit_early(desk: Desk, holding: Holding) -> bool:
+    """Return whether a rule's exit may go ahead while only other instruments' bars are missing.
+
+    Entries wait for those bars, because they are sized by the whole book's equity and share the room under its limits.
+    """
+    if desk.book.has_portfolio or desk.has_voters or desk.now < desk.breakers.catching_up_until:
+        return False
+    is_flat_wanted = holding.goal.side != sign(holding.position.quantity)
+    return is_flat_wanted and not (strategy.is_awaited(desk, holding) or are_bars_due(desk, [holding.lead.name]))
+
+
 def judge_book(desk: Desk) -> None:
     """Run the book-wide tasks that are due: record equity, search for lessons, and trip or reset circuit breakers."""
     if desk.now >= desk.accounts.mark_at:
@@ -247,7 +259,8 @@ def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
         following.watch_next_close(holding)
         if desk.now < desk.breakers.catching_up_until:
             desk.wake(desk.breakers.catching_up_until, holding)
-    if may_trade or holding.goal.request or desk.constrained(holding, "close") or (trade and trade.ended_by):
+    is_forced = holding.goal.request or desk.constrained(holding, "close") or (trade and trade.ended_by)
+    if may_trade or is_forced or may_exit_early(desk, holding):
         leave_auctions(desk, holding)
         for terms, quantity in reconcile_exits(desk, holding).items():
             requests.place_exit(desk, holding, terms, decisions.approve_exit(desk, holding, terms, quantity))

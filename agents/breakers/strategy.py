@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from quorum.agents.breakers import board
+from quorum.agents.common.bars import LATE_BARS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import AwaitedBars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.targets import HaltRequested, StrategyFailed
@@ -17,23 +19,41 @@ ANSWER_WITHIN_NS = 60 * NS_PER_S
 def expect_answer(desk: Desk, holding: Holding) -> None:
     """Start the timeout within which a live strategy must respond to a bar that has just closed."""
     answers = desk.answers
-    _, since = answers.unanswered.get(holding.name, (0, desk.now))
-    answers.bar_seq, answers.unanswered[holding.name] = desk.seq, (desk.seq, since)
+    answers.bar_seq = desk.seq
+    awaited = answers.unanswered.setdefault(holding.name, AwaitedBars(desk.now))
+    awaited.bars = [bar for bar in awaited.bars if _is_fresh(desk, bar[1])]
+    awaited.bars.append((desk.seq, desk.now))
+    awaited.has_fresh_answer = False
     if answers.overdue_at == NEVER and not desk.breakers.constraints.keys() & {SILENT, "rule"}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
         desk.due = min(desk.due, answers.overdue_at)
 
 
 def note_answer(desk: Desk) -> None:
-    """Clear the timeout of each instrument for whose newest bar the strategy has now responded."""
+    """Clear the timeout of each instrument for whose newest bar the strategy has now responded.
+
+    A strategy that lags a little never answers the newest bar. Its answer to a recent one is followed instead.
+    """
     answers = desk.answers
-    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each[0] > answers.saw}
-    overdue_at = min((since + ANSWER_WITHIN_NS for _, since in answers.unanswered.values()), default=NEVER)
+    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > answers.saw}
+    for awaited in answers.unanswered.values():
+        if any(seq <= answers.saw and _is_fresh(desk, at) for seq, at in awaited.bars):
+            awaited.bars = [bar for bar in awaited.bars if bar[0] > answers.saw]
+            awaited.since = awaited.bars[0][1]
+            awaited.has_fresh_answer = True
+
+    overdue_at = min((each.since + ANSWER_WITHIN_NS for each in answers.unanswered.values()), default=NEVER)
     answers.overdue_at = max(answers.overdue_at, overdue_at)
     if SILENT in desk.breakers.constraints and overdue_at > desk.now:
         answers.overdue_at = overdue_at
         board.reset(desk, SILENT, None, "answered")
         desk.alert("info", "the strategy answers again")
+
+
+def _is_fresh(desk: Desk, closed_at: int) -> bool:
+    """Return whether the answer to a bar that came at this time may still be traded, although a newer bar has come."""
+    longest_ns = max(desk.limits.max_order_delay_s, LATE_BARS * desk.bar_s) * NS_PER_S
+    return closed_at >= desk.breakers.catching_up_until and desk.now - closed_at < min(longest_ns, ANSWER_WITHIN_NS)
 
 
 def is_awaited(desk: Desk, holding: Holding) -> bool:
@@ -43,7 +63,12 @@ def is_awaited(desk: Desk, holding: Holding) -> bool:
     bar is nearly always unanswered.
     """
     answers = desk.answers
-    return answers.overdue_at != NEVER and (holding.lead.name in answers.unanswered or desk.book.has_portfolio)
+    if answers.overdue_at == NEVER:
+        return False
+    if desk.book.has_portfolio:
+        return not all(each.has_fresh_answer for each in answers.unanswered.values())
+    awaited = answers.unanswered.get(holding.lead.name)
+    return awaited is not None and not awaited.has_fresh_answer
 
 
 def give_up_waiting(desk: Desk) -> None:

@@ -8,7 +8,7 @@ from quorum.agents.breakers import board, losses, markets
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
 from quorum.agents.common.changes import limits_with
 from quorum.agents.desk import Desk
-from quorum.agents.goals import progress
+from quorum.agents.goals import authors, progress
 from quorum.agents.orders import requests
 from quorum.agents.risk import permits, reviews
 from quorum.agents.state.trading import Constraint
@@ -51,6 +51,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
             holding.orders.backoffs.clear()
     if desk.answers.saw < desk.answers.bar_seq:  # the strategy still owes its answer
         desk.answers.overdue_at = desk.now + ANSWER_WITHIN_NS
+    authors.forget_epoch(desk)
     losses.start_afresh(desk)
     desk.breakers.samples.clear()
     desk.breakers.suspended.clear()

@@ -9,6 +9,8 @@ from quorum.schemas.base import NS_PER_S
 LATE_BAR_S = 60
 """Delay from which a bar is late, and opens no position. Trades take over from a feed of bars once two bars are missing
 and this time has passed, so exits keep working."""
+LATE_BARS = 2
+"""Age, in bars, up to which the answer to a bar is fresh. Another program's older answer can only reduce."""
 BAR_POLL_NS = NS_PER_S
 """Interval at which a timer that waits for a bar looks again."""
 

@@ -71,8 +71,10 @@ def cancels(state: State, inst: InstrumentState) -> Iterator[Task]:
 def settle(state: State, inst: InstrumentState) -> None:
     """Expire unsent on-close orders once the close has passed, since a broker would queue them overnight.
 
-    Also report auction orders whose cancel came after the cut-off time.
+    An exit that has missed the open expires too. Also report auction orders whose cancel came after the cut-off time.
     """
+    for order in [each for each in inst.orders.values() if _has_missed_its_time(state, each)]:
+        end(state, order, OrderExpired)
     for order in [each for each in inst.orders.values() if each.request.auction]:
         request, placements = order.request, inst.placed(order)
         if request.auction == "close" and state.now >= request.auction_at and not placements:
@@ -82,6 +84,16 @@ def settle(state: State, inst: InstrumentState) -> None:
             text = f"the {order.role} at the {request.auction} is past the venue's cut-off, and cannot be canceled"
             advice = "Expect it to fill. Keep the book and its executor running, so that they follow it up."
             report(state, Difference("order", request.instrument, text, advice, halts=False))
+
+
+def _has_missed_its_time(state: State, order: Order) -> bool:
+    """Return whether an exit that waited for the open was never sent, as after an outage.
+
+    The strategy may have changed its mind on the bars since. If it has not, the desk sends a new exit at once.
+    """
+    request = order.request
+    is_unsent = order.is_market_exit and not order.placements
+    return is_unsent and 0 < request.place_from < state.now - OVERDUE_NS
 
 
 def report_refusal(state: State, order: Order, reason: str) -> None:

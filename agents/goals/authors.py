@@ -10,6 +10,7 @@ from math import inf
 
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import LATE_BARS
 from quorum.agents.common.money import ZERO, exact
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import MAX_LAG_NS
@@ -30,9 +31,6 @@ from quorum.schemas.events.rollout import ModelStageChanged
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated, Unit
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
-LATE_BARS = 2
-"""Age of its bar, in bars, from which another program's answer can only reduce."""
-
 MAX_WEIGHT = 1_000
 
 # The strategy
@@ -52,8 +50,10 @@ def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
         return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
     if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
         return "they name a bar or a journal entry of the future"
+    if event.epoch > desk.now + MAX_LAG_NS:  # or no later start could outbid it
+        return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < last.epoch:
-        return f"a producer with the epoch {last.epoch} has taken over"
+        return f"a producer with the epoch {last.epoch} has taken over; raise `epoch`, or resume the book to forget it"
     bar_ends = (last.bar_ends.get(each.instrument, 0) for each in event.targets)
     is_older = event.saw <= last.saw if event.saw else event.bar_end < max(bar_ends, default=0)
     return "a newer answer or new settings have replaced them" if is_older else ""
@@ -87,6 +87,11 @@ def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decim
             state(desk, holding, stated, equity)
         else:
             _state_late(desk, holding, stated, equity)
+
+
+def forget_epoch(desk: Desk) -> None:
+    """Accept targets of any epoch again, in case a wrong one has locked the strategy out."""
+    desk.answers.epoch = 0
 
 
 def _state_late(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:

@@ -202,6 +202,17 @@ class Trigger(Struct, frozen=True, gc=False):
     """Set if the distance is a share of that fill's price. `distance` is then what it is expected to be."""
 
 
+class AwaitedBars(Struct):
+    """The bars of one instrument to which a live strategy has not responded yet."""
+
+    since: int
+    """When the wait began, in ns."""
+    bars: list[tuple[int, int]] = []
+    """The journal entry and the time of the recent ones, oldest first."""
+    has_fresh_answer: bool = False
+    """Whether a recent bar was answered after the newest had come. That answer counts until the next bar."""
+
+
 class Answers(Struct):
     """Tracks which bars the strategy has responded to, and when its next response is overdue."""
 
@@ -212,8 +223,8 @@ class Answers(Struct):
     """By instrument, the bar that another program had seen when it last stated its target."""
     bar_seq: int = 0
     """In a live book: the last journal entry that has closed a bar."""
-    unanswered: dict[str, tuple[int, int]] = {}
-    """By instrument whose newest bar has no answer: that bar's entry, and since when the instrument has waited."""
+    unanswered: dict[str, AwaitedBars] = {}
+    """The instruments whose newest bar has no answer."""
     overdue_at: int = NEVER
     """While a bar has no answer: when the strategy counts as silent."""
     votes_end_at: int = NEVER

@@ -18,7 +18,7 @@ from typing import Literal, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from quorum.connectors.feeds.ccxt_exchange import Candle
-from quorum.connectors.feeds.protocol import Newest, Since, Sink, Stream, price_of
+from quorum.connectors.feeds.protocol import Newest, Since, Sink, SplitFinding, Stream, price_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
@@ -161,11 +161,15 @@ class ActionGate:
     It is kept across the feed's reconnects, so each problem is reported once.
     """
 
-    def __init__(self, source: str, keys: Mapping[str, str], *, has_adjusted_bars: bool = False) -> None:
+    def __init__(
+        self, source: str, keys: Mapping[str, str], *, has_adjusted_bars: bool = False, lists_ahead: bool = False
+    ) -> None:
         """`keys` has the event key of each of the `source`'s symbols. Events with other keys pass unchanged.
 
-        With `has_adjusted_bars`, a bar that is fetched after a later split may come in the new shares.
+        With `has_adjusted_bars`, a bar that is fetched after a later split may come in the new shares. A source that
+        `lists_ahead`, as a broker does, has a split in its list before the open; Yahoo has it only afterwards.
         """
+        self._lists_ahead = lists_ahead
         self._source, self._has_adjusted_bars = source, has_adjusted_bars
         self._stocks = {key: _Stock(symbol, key) for symbol, key in keys.items()}
         self.streams: list[Stream] = [(ActionTaken, key) for key in self._stocks]
@@ -238,8 +242,11 @@ class ActionGate:
     def refuse(self, reason: str, message: str = "") -> None:
         self._sink.refuse(reason, message)
 
-    def alert(self, key: str, severity: Severity, text: str) -> None:
-        self._sink.alert(key, severity, text)
+    def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
+        self._sink.alert(key, severity, text, is_about_hold=is_about_hold)
+
+    def check_split(self, key: str, at: int) -> SplitFinding | None:
+        return self._sink.check_split(key, at)
 
     # The source's list
 
@@ -293,10 +300,10 @@ class ActionGate:
                 elif each.ex_date >= local_date(stock.priced_at or self.now()) - timedelta(days=1):
                     self._report(stock, "critical", f"{text}; if it holds a position, {RUNBOOK}")
 
-    def _report(self, stock: _Stock, severity: Severity, problem: str) -> None:
+    def _report(self, stock: _Stock, severity: Severity, problem: str, *, is_about_hold: bool = False) -> None:
         if (text := f"{stock.key}: {problem}") not in self._reported:
             self._reported.add(text)
-            self.alert(stock.key, severity, text)
+            self.alert(stock.key, severity, text, is_about_hold=is_about_hold)
 
     # Publishing
 
@@ -318,35 +325,56 @@ class ActionGate:
         return stock.due(min(self.now(), stock.ask_at) if has_caught_up(stock.key) else 0)
 
     def _may_open_day(self, stock: _Stock, first: BarClosed | QuoteTicked) -> bool:
-        """Return whether a day's first price may pass. One that looks like a split waits for a late announcement."""
-        day, now, price = local_date(first.occurred_at - 1), self.now(), price_of(first)
-        is_overnight = stock.priced_at <= _at(day) and min(price, stock.price) > 0
-        jump = max(price / stock.price, stock.price / price) if is_overnight else 1.0
-        if self._is_down:
-            must_wait = jump > UNCHECKED_JUMP and now < (stock.doubted_at or now) + NS_PER_DAY
-        else:
-            is_like_split = jump > NO_MARKET_MOVE or any(abs(jump / each - 1) < NEAR for each in USUAL_RATIOS)
-            must_wait = is_like_split and now < _at(day, DOUBT_ENDS)
-        if must_wait:
+        """Return whether a day's first price may pass. One that looks like a split waits until that is settled."""
+        day, now = local_date(first.occurred_at - 1), self.now()
+        if self._looks_like_split(stock, first):
+            move = f"the price went from {stock.price:g} to {price_of(first):g} on {day} as at a split"
+            finding = self.check_split(stock.key, first.occurred_at)
+            if finding is None:
+                return False
+
+            # Without shares to count, a broker's list is the best evidence there is.
+            is_refuted = finding == "no split" or (finding == "no shares" and self._lists_ahead and not self._is_down)
+            if not is_refuted:
+                self._hold(stock, move)
+                return False
             if not stock.doubted_at:
-                why, limit = (
-                    ("does not answer", "for a day")
-                    if self._is_down
-                    else ("lists none", f"until {DOUBT_ENDS:%H:%M} in New York")
-                )
-                text = (
-                    f"the price went from {stock.price:g} to {price:g} on {day} as at a split, but {self._source} {why}"
-                )
-                self._report(stock, "critical", f"{text}; its prices are held back, at most {limit}; {RUNBOOK}")
-            stock.doubted_at, stock.ask_at = stock.doubted_at or now, min(stock.ask_at, now + RETRY_NS)
-            return False
+                self._report(stock, "warning", f"{move}, but there was none; it counts as a real move")
+
         if stock.doubted_at:
-            self._report(stock, "info", f"its prices of {day} are no longer held back")
+            self._report(stock, "info", f"its prices of {day} are no longer held back", is_about_hold=True)
         if stock.listed_at < _at(day) - NS_PER_DAY:
             text = f"{self._source} does not answer requests for corporate actions on {local_date(now)}"
             self._report(stock, "warning", f"{text}; prices go on, and a dividend may be booked late")
         stock.doubted_at, stock.checked_until = 0, _next_midnight(first.occurred_at - 1)
         return True
+
+    def _looks_like_split(self, stock: _Stock, first: BarClosed | QuoteTicked) -> bool:
+        """Return whether a day's first price has jumped as at a split, and it is still worth waiting for one."""
+        day = local_date(first.occurred_at - 1)
+        price = price_of(first)
+        if stock.priced_at > _at(day) or min(price, stock.price) <= 0:
+            return False
+        jump = max(price / stock.price, stock.price / price)
+        now = self.now()
+        if self._is_down:
+            return jump > UNCHECKED_JUMP and now < (stock.doubted_at or now) + NS_PER_DAY
+        is_usual_ratio = any(abs(jump / each - 1) < NEAR for each in USUAL_RATIOS)
+        return (jump > NO_MARKET_MOVE or is_usual_ratio) and now < _at(day, DOUBT_ENDS)
+
+    def _hold(self, stock: _Stock, move: str) -> None:
+        """Tell the operator once that a stock's prices wait, and ask the source again soon."""
+        if not stock.doubted_at:
+            why = "does not answer" if self._is_down else "lists none"
+            limit = "for a day" if self._is_down else f"until {DOUBT_ENDS:%H:%M} in New York"
+            text = (
+                f"{move}, but {self._source} {why}; its prices are held back, at most {limit}, unless the broker's"
+                f" share count rules a split out. If you know that there was none, run `quorum control resume`;"
+                f" {RUNBOOK}"
+            )
+            self._report(stock, "critical", text, is_about_hold=True)
+            stock.doubted_at = self.now()
+        stock.ask_at = min(stock.ask_at, self.now() + RETRY_NS)
 
     def _in_counted_shares(self, stock: _Stock, price: Price) -> Price:
         """Restate a price that a split has overtaken. The last price shows whether its source has adjusted it."""

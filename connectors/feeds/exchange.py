@@ -92,7 +92,8 @@ class Exchange:
         self._interval_ns = interval_ns_of(settings.interval)
         self._markets: dict[str, Any] | None = None
         self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.publish]
-        self._gate = ActionGate(settings.exchange, self._keys if settings.has_stocks else {})
+        stocks = self._keys if settings.has_stocks else {}
+        self._gate = ActionGate(settings.exchange, stocks, lists_ahead=settings.exchange == "alpaca")
         self.streams += self._gate.streams
         self._watchdog = Watchdog(settings.publish, settings.stale_s)
         venue = make_venue(settings)

@@ -8,7 +8,7 @@ duplicates recognizable.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple, Protocol
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
@@ -54,6 +54,14 @@ Since = Mapping[Stream, Newest]
 """The newest event of each stream. A stream without events has no entry."""
 
 
+SplitFinding = Literal["no split", "unconfirmed", "no shares"]
+"""What the books know of a price that looks like a split.
+
+`no split`: a broker's share count or an operator has shown that. `unconfirmed`: a book holds shares at a broker, whose
+count has not agreed since. `no shares`: there are none to count.
+"""
+
+
 class Sink(Protocol):
     """Receives a feed's events. No method blocks."""
 
@@ -75,8 +83,14 @@ class Sink(Protocol):
         `reason` is the feed's own sentence; `message` is what the source sent.
         """
 
-    def alert(self, key: str, severity: Severity, text: str) -> None:
-        """Log a change in the health of an instrument's data, and tell the operators of the books that trade it."""
+    def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
+        """Log a change in the health of an instrument's data, and tell the operators of the books that trade it.
+
+        An alert that `is_about_hold` says that the instrument's prices are held back or, as an `info`, flow again.
+        """
+
+    def check_split(self, key: str, at: int) -> SplitFinding | None:
+        """Return what is known of an instrument's price of the time `at`; None means to ask again in a few seconds."""
 
 
 class Feed(Protocol):

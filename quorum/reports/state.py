@@ -80,7 +80,7 @@ class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
     instrument: str
     price: float | None
     priced_at: int | None
-    """When the last market event occurred at its source."""
+    """When the newest market event occurred at its source. It never decreases."""
     stale_from: int
     """When that price becomes older than `risk.max_price_age_s`; 0 without a price."""
     quantity: Decimal

@@ -110,6 +110,8 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     checksum."""
     working_orders: Count = 0
     """Number of the book's open orders, including any that the topic `orders` no longer retains."""
+    unanswered_since: TimeOrZero = 0
+    """Since when an executor owes its first answer to an order; 0 if none does."""
     manual: Annotated[tuple[Name, ...], FEW] = ()
     """Instruments that the strategy leaves alone because of a manual trade; at most the first 20."""
     locked: Annotated[tuple[Name, ...], FEW] = ()

@@ -43,7 +43,7 @@ def kind_of(alert: AlertRaised) -> NoticeKind | None:
     """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
     if alert.cause:  # only the alerts of workers have none
         return None if alert.kind == "breaker" else alert.kind or "other"
-    return next((kind for start, kind in _KIND_BY_TEXT.items() if re.match(start, alert.text)), "other")
+    return alert.kind or next((kind for start, kind in _KIND_BY_TEXT.items() if re.match(start, alert.text)), "other")
 
 
 def _notice(event: Event) -> NoticeQueued | None:

@@ -21,7 +21,7 @@ from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
 from quorum.schemas.events.placements import OtherHoldingChanged
@@ -33,6 +33,9 @@ from quorum.streams.desk.valuation import MOST_NAMED, value_of
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
+REPEAT_EXIT_NS = 10 * NS_PER_S
+"""Time without an answer after which an exit is sent again. The wait then doubles, up to the longest."""
+LONGEST_REPEAT_NS = 60 * NS_PER_S
 Repeatable = OrderRequested | CancelRequested | ActionApplied
 """The requests that the desk may safely send again.
 
@@ -50,6 +53,7 @@ class HostState(msgspec.Struct, frozen=True):
     software: Software
     unanswered: list[Repeatable] = []
     strategy_needs: int = 0
+    unheard: list[OrderRequested] = []
 
 
 def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) -> Iterator[Repeatable]:
@@ -78,6 +82,11 @@ def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bo
     return order is not None and not (order.is_accepted or order.has_filled)
 
 
+def _due_at(order: OrderRequested) -> int:
+    """Return from when an executor owes an answer to an order, in ns."""
+    return max(order.observed_at, order.place_from)
+
+
 class BookHost:
     """Runs one book on this worker. After the first failure, the book processes no more entries."""
 
@@ -99,6 +108,9 @@ class BookHost:
         """Chained hash of the ids of all events emitted so far."""
         self.unanswered: list[Repeatable] = []
         """Requests of which the executor may have no copy."""
+        self._unheard: dict[str, OrderRequested] = {}
+        """By id, the orders of which no executor has reported anything."""
+        self._repeat_at: dict[str, int] = {}
         self.failure: ProcessingFailed | None = None
         self._strategy_needs = 0
         """Number of bars that the strategy still needed at its last answer; 1 until its first."""
@@ -148,11 +160,38 @@ class BookHost:
         before = self.running.desk
         events, desk = self.running.process(entry), self.running.desk
         self.seq, self.now = entry.seq, entry.observed_at
+        if events:
+            self._unheard |= {each.id: each for each in events if type(each) is OrderRequested}
+        if self._unheard and isinstance(entry, OrderAnswer):
+            self._unheard.pop(entry.order, None)
         if type(entry) is TargetsStated:
             self._strategy_needs = entry.bars_needed
         elif desk is not before and desk and (before is None or strategy_of(before.book) != strategy_of(desk.book)):
             self._strategy_needs = int(desk.awaits_answers)
         return events
+
+    def _awaited(self) -> list[OrderRequested]:
+        """Return the open orders that have had no answer. A stop needs none until its entry has filled."""
+        desk = self.running.desk
+        awaited = []
+        for order in list(self._unheard.values()):
+            holding = desk.holdings.get(order.instrument) if desk else None
+            if holding is None or not (order.id in holding.orders.working or order.id in holding.orders.protective):
+                del self._unheard[order.id]
+                continue
+            lot = holding.orders.lots.get(order.protects)
+            if not order.protects or (lot and lot.held):
+                awaited.append(order)
+        return awaited
+
+    def overdue_exits(self) -> list[OrderRequested]:
+        """Return the unanswered exits to send again now. They keep their ids, so no executor places one twice."""
+        exits = [order for order in self._awaited() if order.role == "exit"] if self.failure is None else []
+        self._repeat_at = {x.id: self._repeat_at.get(x.id, _due_at(x) + REPEAT_EXIT_NS) for x in exits}
+        overdue = [order for order in exits if self._repeat_at[order.id] <= self.now]
+        for order in overdue:
+            self._repeat_at[order.id] = self.now + min(self.now - _due_at(order), LONGEST_REPEAT_NS)
+        return overdue
 
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
@@ -201,6 +240,7 @@ class BookHost:
             self.software,
             self.unanswered,
             self._strategy_needs,
+            list(self._unheard.values()),
         )
         state = zlib.compress(msgspec.msgpack.encode(saved), COMPRESSION)
         fields = {"seq": self.seq, "state": state, "state_sha256": sha256(state).hexdigest()}
@@ -221,6 +261,7 @@ class BookHost:
         self.running, self.software, self._strategy_needs = running, state.software, state.strategy_needs
         self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs
         self.seq, self.now, self.unanswered = saved.seq, saved.observed_at, state.unanswered
+        self._unheard = {order.id: order for order in state.unheard}
         return True
 
     def processed(self) -> JournalProcessed:
@@ -243,6 +284,7 @@ class BookHost:
             gross_quantity=plain(total(each.copy_abs() for each in held.values())),
             positions=held if len(held) <= MOST_NAMED else None,
             working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
+            unanswered_since=min(map(_due_at, self._awaited()), default=0),
             manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
             locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
             valuation=value_of(desk) if desk else None,
@@ -254,7 +296,7 @@ class BookHost:
         The warm-up estimates and the fields that describe positions and orders are not compared, because a report may
         lack them.
         """
-        state = "gross_quantity", "positions", "working_orders", "manual", "locked", "valuation"
+        state = "gross_quantity", "positions", "working_orders", "unanswered_since", "manual", "locked", "valuation"
         ignored = "bars_needed", "warm_at", *state
         own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
         return own == published

@@ -7,7 +7,7 @@ known to have arrived. Every output is thus sent at least once, and consumers dr
 A snapshot is saved only after its events were delivered, so no event from before it is sent again.
 
 In case `orders` has lost them, unanswered requests are repeated after a recovery, before a kill or a resume, and when
-an executor reports a difference, such as that loss.
+an executor reports a difference, such as that loss. An unanswered exit is repeated until an answer comes.
 """
 
 from __future__ import annotations
@@ -110,6 +110,9 @@ class DeskPartition:
     def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
         before = {name: host.seq for name, host in self.hosts.items()}
         self._feed(by_book)
+        for name in by_book.keys() & self.hosts.keys():
+            for order in self.hosts[name].overdue_exits():
+                self._publisher.send(order)
         self.offset = offset + 1
         self._resume_at |= {name: max(offset + 1, self._resume_at.get(name, 0)) for name in by_book}
         self._note_progress(before)

@@ -3,8 +3,8 @@
     inputs ─▶ Intake, Entries ─▶ BookHost ─▶ strategy ─▶ BookHost ─▶ PaperBook ─▶ one commit
 
 The steps are those of the roles on Kafka. A turn's entries and all that follows from them are committed together, and
-nobody sees them before. So the log has every order exactly once, and never without its cause. If a commit fails, the
-state in memory is dropped and built again from the log, as after a crash.
+nobody sees them before. So the log never has an order without its cause. If a commit fails, the state in memory is
+dropped and built again from the log, as after a crash.
 
 In a busy market, a turn on which nobody acts waits for a later turn's commit, so the disk is free for an order.
 """
@@ -33,7 +33,7 @@ from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.parts import record_of
 from quorum.streams.embedded.store import INPUTS, PAGE, POLL_S, Cursor, Row
 from quorum.streams.journal.clock import JournalClock
-from quorum.streams.journal.entries import TICK_NS, Entries
+from quorum.streams.journal.entries import TICK_NS, Entries, crash_alert
 from quorum.streams.journal.intake import REMEMBERED_IDS, Intake, alert_about
 from quorum.streams.monitoring import metrics
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
@@ -188,6 +188,7 @@ class Host(Part):
         Raises LogError if the SQLite file fails, and ReplacedError if it is deleted or replaced.
         """
         self.recover()
+        self._report_crash()
         self._store.watch(self._inputs, is_watching=True)
         try:
             with until_stopped():
@@ -200,6 +201,7 @@ class Host(Part):
                     with urgent():
                         self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
             self.turn(is_last=True)
+            self._store.mark_running(is_running=False)
         finally:
             self._inputs.close()
 
@@ -226,6 +228,14 @@ class Host(Part):
         self._next_tick, self._next_snapshot = 0, saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
         self._sequenced.resume(self._entries.seqs)
         self._resume_trading()
+
+    def _report_crash(self) -> None:
+        """Warn if the last host has not shut down, because its process has died or its disk has failed."""
+        last = self._entries.last.get(self._name)
+        if last and self._store.fact("is_running"):
+            now = self._steady()
+            self._store.append(_with_topics([crash_alert(self._name, last, now)]), now)
+        self._store.mark_running(is_running=True)
 
     def _resume_trading(self) -> None:
         """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
@@ -279,6 +289,8 @@ class Host(Part):
             written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(entries, refused, now)
             records, letters = records + own, letters + refused
             metrics.executed(answers)
+        if self._settings and self._settings.accounts:
+            written += _with_topics(self.trading.desk.overdue_exits())
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
         self._open.add(written, records, len(queued), stored)

@@ -435,12 +435,18 @@ class Store:
             rows = list(merge(*(_within(rows_of(self.content_of(each), topic), 0, last) for each in alike)))
             yield from (rows[max(0, end - PAGE) : end] for end in range(len(rows), 0, -PAGE))
 
+    def mark_running(self, *, is_running: bool) -> None:
+        """Note that the book's process has started, or has shut down. Raises LogError."""
+        with self._writing, self._connection() as connection:
+            connection.execute("INSERT OR REPLACE INTO facts VALUES ('is_running', ?)", [is_running])
+
     # Reading
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a named piece of metadata about the log, or None if it is not set.
 
         Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.
+        `is_running` stays true after a crash.
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 

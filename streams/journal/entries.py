@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.schemas.base import NS_PER_S, Event, market_id
+from quorum.display.formats import moment, span
+from quorum.schemas.base import NS_PER_S, Event, derived_event, market_id
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested, ClockTicked, Command, clock_id
 from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.journal.intake import identity_of
 from quorum.streams.raw_records import EntryHead
@@ -96,3 +98,15 @@ class Entries:
         name = market_id(book, "backlog", until)
         found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
         entries.append(self.entry(found, book))
+
+
+def crash_alert(book: str, last: int, now: int) -> AlertRaised:
+    """Build the warning that a book starts after its journal ended without a shutdown. Times are in ns.
+
+    `last` is the time of its last entry. The id depends only on that, so each crash is reported once.
+    """
+    text = (
+        f"the book has started again after {span(max(now - last, 0))} away. It had ended without shutting down, at"
+        f" {moment(last)} UTC; look for the cause in the log of its process"
+    )
+    return derived_event(AlertRaised, book, "crash", last, book=book, at=now, severity="warning", text=text)

@@ -14,9 +14,12 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from logging import getLogger
 from statistics import median_low
 from typing import Literal
+
+from confluent_kafka import KafkaException
 
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
@@ -29,7 +32,7 @@ from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_T
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.command_watch import CommandWatch
 from quorum.streams.journal.deletions import HALTING, deletion_alert, deletion_halt, may_affect
-from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
+from quorum.streams.journal.entries import BEHIND_NS, TICK_NS, crash_alert
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.journal.landmarks import is_from_executor, loss_alert
 from quorum.streams.journal.registry import LOST_SETTINGS, Registry
@@ -240,6 +243,7 @@ class Sequencer(Part):
         self._known_books = None
         needed, offsets = self._is_needed(), self._journal.offsets
         self._check_journal()
+        self._report_crash()
         self._clock = JournalClock(self._steady, max(self._journal.last.values(), default=0))
         if not needed and self._registry.retired.issuperset(self._journal.seqs):
             for topic in offsets.keys() - {CONTROL}:
@@ -254,10 +258,28 @@ class Sequencer(Part):
             while self._is_needed() == needed and (needed or inputs.is_behind):
                 yield 0
                 self._turn(inputs)
+            self._shut_down()  # it opens the journal again for its next book
+        except GeneratorExit:
+            self._shut_down()
+            raise
         finally:
             inputs.close()
             self._journal.close()
             self._meter.forget()
+
+    def _shut_down(self) -> None:
+        """Leave a record by which the next sequencer knows that this one has not crashed."""
+        self._journal.has_shut_down = True
+        with suppress(KafkaError, KafkaException):  # another has taken over, or the cluster is gone
+            self._journal.write([])
+
+    def _report_crash(self) -> None:
+        """Warn the books whose last sequencer has died, or has lost the cluster."""
+        journal = self._journal
+        if not journal.has_shut_down:
+            books = sorted(self._books.keys() & journal.last.keys())
+            self._alerts += [crash_alert(book, journal.last[book], self._steady()) for book in books]
+        journal.has_shut_down = False
 
     def _open_journal(self) -> None:
         """Take the journal over, and find out where its inputs continue."""

@@ -62,6 +62,8 @@ class Journal(Entries):
         super().__init__()
         self._kafka, self._partition = kafka, partition
         self._producers: deque[Producer] = deque()
+        self.has_shut_down = False
+        """Whether the newest record ends its writer's work. Set it before that last `write`."""
         self.end = 0
         """Offset after the last record that this writer has committed."""
         self.offsets: dict[str, dict[str, int]] = {}
@@ -103,6 +105,7 @@ class Journal(Entries):
 
     def _resume(self, newest: Position) -> None:
         self.seqs, self.offsets, self.passed = dict(newest.seqs), newest.offsets, newest.passed
+        self.has_shut_down = newest.has_shut_down
         self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
 
     def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
@@ -188,7 +191,7 @@ class Journal(Entries):
 
     def _position(self) -> Position:
         running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
-        return Position(self.seqs, self.offsets, running, self.passed)
+        return Position(self.seqs, self.offsets, running, self.passed, self.has_shut_down)
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""

@@ -48,6 +48,8 @@ class Position(msgspec.Struct, frozen=True):
     """By book, the ids of some records that `fills` must have: see `streams.journal.landmarks`."""
     passed: dict[str, dict[str, Count]] = {}
     """How far reading had come, where that is beyond `offsets`: those stay before the markers after the last fill."""
+    has_shut_down: bool = False
+    """Whether the sequencer wrote this record as it stopped. Without one, its successor reports a crash."""
 
     def by_place(self) -> dict[Place, int]:
         """Return the next offset to read in each input partition."""

@@ -30,6 +30,7 @@ ANSWERED_NS = NS_PER_MIN
 """A command is assumed to be processed once the desk's time is this many ns past the command's."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
+UNANSWERED = "has not answered an order; read its log, and check the position at the venue"
 
 
 class _Instrument(msgspec.Struct):
@@ -110,6 +111,8 @@ class BookView(msgspec.Struct, kw_only=True):
     warm_at: int = 0
     """Expected time at which the book has these bars, in ns."""
     alert: AlertRaised | ProcessingFailed | None = None
+    holds: dict[str, AlertRaised] = {}
+    """By instrument, the newest alert of a feed about holding back its prices."""
     instruments: tuple[str, ...] = ()
     ticks: dict[str, Decimal | None] = {}
     """Tick sizes by instrument."""
@@ -125,10 +128,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """The venues in `accounts` at which Quorum's executor trades. A user's own executor sends no reports."""
     executors: dict[str, ExecutorReported] = {}
     """The newest report of each venue's executor."""
-    ordered_at: int = 0
-    """Time of its newest order, in ns."""
-    answered_at: int = 0
-    """Time of the newest answer to any of its orders, in ns."""
+    unanswered_since: int = 0
+    """Since when an order has had no answer, in ns, as the desk reported at entry `seq`; 0 if none has."""
     rejected: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
     latency_ns: int = 0
@@ -175,10 +176,16 @@ class BookView(msgspec.Struct, kw_only=True):
         `differences=False` leaves out executors that report a mismatch with their account. `bans=False` leaves out
         those whose problem blocks only entries.
         """
-        is_overdue = self.entry_at - self.ordered_at > OLD_NS + 2 * self.latency_ns
-        is_on_paper = self.has_settings and not self.accounts  # its executor sends no reports
-        if is_on_paper and is_overdue and self.answered_at < self.ordered_at:
+        waited_ns = self.entry_at - self.unanswered_since if self.unanswered_since else 0
+        if not self.accounts and waited_ns > OLD_NS + 2 * self.latency_ns:
             yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
+        elif self.accounts != self.reporting and waited_ns > OLD_NS:
+            yield f"your executor {UNANSWERED}"
+        elif waited_ns > SILENT_NS and not any(self._executor_problems(now)):  # it may wait for the venue at first
+            yield f"the executor {UNANSWERED}"
+        yield from self._executor_problems(now, differences=differences, bans=bans)
+
+    def _executor_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
         for venue in self.reporting:
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:
@@ -303,7 +310,22 @@ class BookView(msgspec.Struct, kw_only=True):
         """Return a projection's status, unless the desk still holds something after a kill, or cannot trade."""
         if status == "killed" and (self.desk_orders or self.desk_positions or not self.knows_positions):
             return "closing"
-        return price_state(self.valuation) if status == "running" else status
+        if status != "running":
+            return status
+        return "stale prices" if self.held_back else price_state(self.valuation)
+
+    @property
+    def held_back(self) -> list[str]:
+        """Return why feeds hold back prices. A later price ends a hold too, as its feed may have been restarted."""
+        value = self.valuation
+        priced_at = {each.instrument: each.priced_at for each in value.positions} if value else {}
+        oldest = value.priced_at if value and not value.positions else 0
+        reasons = []
+        for name, alert in sorted(self.holds.items()):
+            is_over = alert.observed_at < max(priced_at.get(name, oldest), self.entry_at - NS_PER_DAY)
+            if alert.severity != "info" and name in self.instruments and not is_over:
+                reasons.append(alert.text)
+        return reasons
 
     @property
     def mark(self) -> Mark | None:

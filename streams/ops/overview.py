@@ -169,6 +169,7 @@ class Overview:
         view.bars_needed, view.warm_at = event.bars_needed, event.warm_at
         view.manual, view.locked = event.manual, event.locked
         view.gross_quantity, view.desk_orders = event.gross_quantity, event.working_orders
+        view.unanswered_since = event.unanswered_since
         view.desk_positions, view.valuation = event.positions, event.valuation
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
@@ -180,11 +181,12 @@ class Overview:
         view.answered.add(event.cause)
         if isinstance(event, AlertRaised) and event.refuses:
             view.refused.add(event.refuses)
+        if isinstance(event, AlertRaised) and event.kind == "stale-data" and not event.seq:
+            view.holds[event.key] = event
         if view.alert is None or event.observed_at >= view.alert.observed_at:
             view.alert = event
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
-        view.ordered_at = max(view.ordered_at, event.observed_at)
         if (view.book, "order", event.id) not in self._known:
             self._known.add((view.book, "order", event.id))
             for each in (event, *self._early.pop((view.book, event.id), ())):
@@ -202,7 +204,6 @@ class Overview:
             self.apply(request)
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
-        view.answered_at = max(view.answered_at, event.observed_at)
         if isinstance(event, OrderRejected):
             view.rejected = event
         elif isinstance(event, OrderAccepted):

@@ -133,17 +133,18 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
     priced_at = value.priced_at if value else 0
     needed = None if state in ("killed", "retired") else value  # such a book needs no prices
     stale = needed.stale if needed else ()
+    held_back = view.held_back if needed else []
     trips = logged.breakers if logged else view.projection.breakers.values()
     blocked = "" if state == "retired" else view.blocked
     if state in OUT_OF_ORDER:
         remarks = [blocked, _about_workers(view, state, now)]
     else:
-        remarks = [blocked, _about_halt(trips) if state == "halted" else "", about_prices(needed)]
+        remarks = [blocked, _about_halt(trips) if state == "halted" else "", *held_back, about_prices(needed)]
     return BookStatus(
         book=view.book,
         now=now,
         state=state,
-        is_alarming=state in OUT_OF_ORDER or bool(stale or blocked),
+        is_alarming=state in OUT_OF_ORDER or bool(stale or blocked or held_back),
         reason="; ".join(filter(None, remarks)),
         money=view.money,
         money_text=MONEY_WORDS[view.money] + (f" at {', '.join(view.accounts)}" if view.accounts else ""),

@@ -31,6 +31,7 @@ from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_his
 from quorum.streams.ops.warmup import WarmUp
 from quorum.streams.processing.feed_host import FeedAlert, FeedHost, newest_events
 from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.processing.split_evidence import SplitEvidence
 from quorum.streams.shutdown import END_S
 from quorum.streams.supervision import Part, Threads, Turns, supervise
 
@@ -67,14 +68,23 @@ class FeedPlan:
 
 
 def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[AlertRaised]:
-    """Yield one event per severity for the alerts about a book's instruments: a dead socket silences many at once."""
+    """Yield one event per severity for the alerts about a book's instruments: a dead socket silences many at once.
+
+    A hold of prices gets an event of its own, whose key and kind tell `quorum status` which instrument it concerns.
+    """
     ids = {each.id for each in book.instruments}
-    for severity in dict.fromkeys(each.severity for each in alerts):
-        if texts := [each.text for each in alerts if each.key in ids and each.severity == severity]:
+    own = [each for each in alerts if each.key in ids]
+    for severity in dict.fromkeys(each.severity for each in own):
+        if texts := [each.text for each in own if each.severity == severity and not each.is_about_hold]:
             text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]
             yield derived_event(
                 AlertRaised, book.name, f"{PART}/{severity}", now, book=book.name, at=now, severity=severity, text=text
             )
+    for hold in (each for each in own if each.is_about_hold):
+        fields = {"key": hold.key, "kind": "stale-data", "severity": hold.severity, "text": hold.text[:MAX_NOTE_CHARS]}
+        yield derived_event(
+            AlertRaised, book.name, f"{hold.key}/{hold.severity}", now, book=book.name, at=now, **fields
+        )
 
 
 def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
@@ -100,6 +110,7 @@ class BookFeeds(Part):
         self._health = health
         self._operator = operator
         self._alerts = SimpleQueue[FeedAlert]()
+        self._splits = SplitEvidence(event_log)
         self._outages: dict[str, UnreachableError] = {}
         """Why books wait for their history, by name."""
 
@@ -114,6 +125,7 @@ class BookFeeds(Part):
                 yield POLL_S
                 books = [book for book in self._registry.books if book.name in self._names]
                 self._publish(books, [self._alerts.get() for _ in range(self._alerts.qsize())])
+                self._splits.refresh(books)
                 is_due = bool(self._outages) and time.monotonic() >= retry_at
                 if (books == known and not is_due) or not all(map(self._is_read, books)):
                     continue
@@ -206,6 +218,14 @@ class BookFeeds(Part):
 
     def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedHost:
         feed = open_feed(name, settings)
-        host = FeedHost(self._log, name, feed, self._health, stale_s=settings.stale_s, on_alert=self._alerts.put)
+        host = FeedHost(
+            self._log,
+            name,
+            feed,
+            self._health,
+            stale_s=settings.stale_s,
+            on_alert=self._alerts.put,
+            check_split=self._splits.finding,
+        )
         host.resume(ends)
         return host

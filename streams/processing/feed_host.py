@@ -13,7 +13,7 @@ from logging import INFO, WARNING, getLogger
 from typing import Any, NamedTuple
 
 from quorum.connectors.external_data import utc
-from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream, price_of
+from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, SplitFinding, Stream, price_of
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
@@ -49,6 +49,10 @@ class FeedAlert(NamedTuple):
     key: str
     severity: Severity
     text: str
+    is_about_hold: bool = False
+
+
+CheckSplit = Callable[[str, int], SplitFinding | None]
 
 
 class Suspension:
@@ -79,8 +83,10 @@ class HostSink:
         meter: FeedMeter,
         now: Callable[[], int] = time.time_ns,
         on_alert: Callable[[FeedAlert], None] = lambda _: None,
+        check_split: CheckSplit = lambda *_: "no shares",
     ) -> None:
         """`send` publishes an event; `now` returns the time in ns."""
+        self._check_split = check_split
         self._send, self._meter, self._now, self._on_alert = send, meter, now, on_alert
         self._recent_ids = RecentIds()
         self.since: dict[Stream, Newest] = {}
@@ -131,9 +137,12 @@ class HostSink:
         self._logged[reason] = now
         log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
 
-    def alert(self, key: str, severity: Severity, text: str) -> None:
+    def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
         log.log(INFO if severity == "info" else WARNING, text)
-        self._on_alert(FeedAlert(key, severity, text))
+        self._on_alert(FeedAlert(key, severity, text, is_about_hold))
+
+    def check_split(self, key: str, at: int) -> SplitFinding | None:
+        return self._check_split(key, at)
 
 
 class FeedHost(Part):
@@ -149,6 +158,7 @@ class FeedHost(Part):
         stale_s: float = 0.0,
         jitter: Callable[[], float] = random.random,
         on_alert: Callable[[FeedAlert], None] = lambda _: None,
+        check_split: CheckSplit = lambda *_: "no shares",
     ) -> None:
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
         self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
@@ -156,7 +166,7 @@ class FeedHost(Part):
         self._meter = FeedMeter(name, [each for each in feed.streams if each[0] is not ActionTaken])  # they are rare
         self._on_alert = on_alert
         self._publisher = event_log.publisher()
-        self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert)
+        self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert, check_split)
         self._suspension = Suspension(self._sink.now)
         self._failing_since: float | None = None
         """Monotonic time of the first failure since the source last worked."""

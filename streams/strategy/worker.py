@@ -23,6 +23,8 @@ from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
+from quorum.schemas.events.targets import HOST_PREFIX, StrategyWarned
+from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host.follower import Follower
 from quorum.strategies.library import built_in_name
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
@@ -279,6 +281,8 @@ class IsolatedBook:
         self._wake, self._stopping = threading.Event(), threading.Event()
         self._banned: dict[str, str] = {}
         self._crashed_at = -1
+        self._warnings: list[Event] = []
+        """About lost processes. The next one publishes them."""
         self._process: FollowerProcess | None = None
 
     def add(self, batch: Batch) -> None:
@@ -316,16 +320,27 @@ class IsolatedBook:
     def _run_process(self) -> None:
         self._process = process = FollowerProcess(self._book, self._banned)
         try:
-            self._follow(Followers(self._connect(), self._clock, lambda _: process))
+            strategy_log = self._connect()
+            strategy_log.publish(self._warnings)
+            self._warnings = []
+            self._follow(Followers(strategy_log, self._clock, lambda _: process))
         except ProcessLostError as error:
             if process.code and (error.has_hung or process.seq == self._crashed_at):
                 self._banned[process.code] = str(error)
+            elif process.seq != self._crashed_at:
+                self._warnings.append(self._restart_warning(error))
             self._crashed_at = process.seq
             raise
         finally:
             self._is_up_to_date = False
             self._question = None
             process.close()
+
+    def _restart_warning(self, error: ProcessLostError) -> StrategyWarned:
+        at = self._clock() - TICK_NS
+        text = f"the strategy was restarted, and continues from its saved state: {error}"[:MAX_NOTE_CHARS]
+        name = f"{HOST_PREFIX}{self._book}/restarted/{at}"
+        return StrategyWarned(id=name, key=self._book, book=self._book, occurred_at=at, observed_at=at, text=text)
 
     def _follow(self, followers: Followers) -> None:
         followers.process((), starting=[self._book])

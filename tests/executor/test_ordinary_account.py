@@ -213,7 +213,7 @@ def test_the_stop_returns_within_seconds_if_an_add_does_not_fill(world: Stocks, 
     for _ in range(12):
         world.run(1)
         seen.append(stops_of(world))
-    assert [(20, 90)] in seen
+    assert [(Decimal(20), Decimal(90))] in seen
     assert world.held()[0] == 20
 
 

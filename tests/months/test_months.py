@@ -55,11 +55,11 @@ def test_every_difference_of_a_month_has_a_cause(machine: Executor, seed: int) -
     assert machine.submit(trade, seed).result().unexplained == []
 
 
-SELLS_TOO_LATE = pytest.mark.xfail(
-    reason="a sale that missed its open goes out at the restart, although the missed candles call for the position",
-    raises=AssertionError,
-    strict=True,
-)
+@needs_real_data
+def test_a_sale_that_missed_its_open_waits_for_the_missed_candles(machine: Executor) -> None:
+    assert machine.submit(trade, 138, WEEK).result().unexplained == []
+
+
 VOTES_ON_AN_OLD_PRICE = pytest.mark.xfail(
     reason="a vote that falls due while the venue is down is held on the old price, and not again afterwards",
     raises=AssertionError,
@@ -70,7 +70,6 @@ VOTES_ON_AN_OLD_PRICE = pytest.mark.xfail(
 @pytest.mark.parametrize(
     ("seed", "days", "symptom"),
     [
-        pytest.param(138, WEEK, "trade on an old goal", marks=[SELLS_TOO_LATE, needs_real_data]),
         pytest.param(
             OLD_VOTE_SEED, DAYS, "no vote at a fresh price", marks=[VOTES_ON_AN_OLD_PRICE, pytest.mark.nightly]
         ),

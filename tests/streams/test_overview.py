@@ -219,20 +219,18 @@ def test_shows_whether_a_book_has_no_worker_or_is_behind(
 
 
 @pytest.mark.parametrize(
-    ("settings", "answers", "waited_s", "expected"),
+    ("settings", "waited_s", "expected"),
     [
-        ("{}", [], 11, "no venue"),
-        ("{}", [event(OrderAccepted, 3, order="older")], 11, "no venue"),
-        ("{}", [event(OrderAccepted, 5, order="o")], 11, "running"),
-        ("{}", [], 9, "running"),
-        ('{"venue": {"latency_ms": 1000}}', [], 11, "running"),
-        ('{"accounts": {"v": {"kind": "own"}}}', [], 11, "running"),
+        ("{}", 11, "no venue"),
+        ("{}", 9, "running"),
+        ('{"venue": {"latency_ms": 1000}}', 11, "running"),
+        ('{"accounts": {"v": {"kind": "own"}}}', 11, "no venue"),
+        ('{"accounts": {"v": {"kind": "own"}}}', 9, "running"),
     ],
 )
-def test_shows_an_unanswered_paper_order(settings: str, answers: list[Event], waited_s: int, expected: str) -> None:
-    ordered = [event(BookChanged, 1, settings=settings), event(OrderRequested, 5, id="o")]
-    progress = msgspec.structs.replace(processed(6), observed_at=at(5 + waited_s / 60))
-    assert state(overview([*ordered, *answers, progress])) == expected
+def test_shows_an_unanswered_order(settings: str, waited_s: int, expected: str) -> None:
+    progress = msgspec.structs.replace(processed(6), observed_at=at(5 + waited_s / 60), unanswered_since=at(5))
+    assert state(overview([event(BookChanged, 1, settings=settings), progress])) == expected
 
 
 def test_shows_retired_books_only_on_request() -> None:

@@ -27,6 +27,8 @@ class Prices:
     def __init__(self, instrument: str) -> None:
         self.instrument = instrument
         self._ints, self._floats = np.empty((NUMBER + 1, 0), np.int64), np.empty((PRICE + 1, 0))
+        self._latest = np.empty(0, np.int64)
+        """For each row, the latest time at which any event up to it occurred."""
         self._count = 0
         self._newest_bar = -1
         self._depth: dict[int, Depths] = {}
@@ -63,10 +65,13 @@ class Prices:
             ints, floats = np.empty((NUMBER + 1, lo + hi), np.int64), np.empty((PRICE + 1, lo + hi))
             ints[:, :lo], floats[:, :lo] = self._ints[:, :lo], self._floats[:, :lo]
             self._ints, self._floats = ints, floats
+            self._latest = np.resize(self._latest, lo + hi)
         self._ints[:, lo:hi] = seqs, frame.observed_at[rows], frame.occurred_at[rows], kind, number
         self._floats[:PRICE, lo:hi] = values
         ticked = np.where(kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
         self._floats[PRICE, lo:hi] = np.where(kind == BAR, values[CLOSE], ticked)
+        before = self._latest.item(lo - 1) if lo else 0
+        self._latest[lo:hi] = np.maximum.accumulate(np.maximum(frame.occurred_at[rows], before))
         self._count = hi
         if frame.depth is not None and len(deep := np.flatnonzero(frame.depth[rows])):
             self._depth = {seqs.item(deep[-1]): frame.depth[rows[deep[-1:]]]}
@@ -82,7 +87,7 @@ class Prices:
         """Drop the events before a journal position, except the one that sets the price there."""
         kept = slice(max(0, self.row_at(seq)), self._count)
         self._count -= kept.start
-        for column in (*self._ints, *self._floats):  # in place, because new arrays of this size fragment the heap
+        for column in (*self._ints, *self._floats, self._latest):  # in place, as new arrays would fragment the heap
             column[: self._count] = column[kept]
 
     def row_at(self, seq: int) -> int:
@@ -98,6 +103,10 @@ class Prices:
     def occurred_at(self, row: int) -> int:
         """Return when the event in a row occurred, in ns."""
         return int(self._ints.item(OCCURRED_AT, row))
+
+    def latest_at(self, row: int) -> int:
+        """Return when the newest event up to a row occurred, in ns. A bar may come after a newer quote."""
+        return int(self._latest.item(row))
 
     def is_awaited(self, rows: Ints, moments: Ints) -> NDArray[np.bool_]:
         """Return, for each row, whether it is a live bar whose successor may be missing at its time in `moments`.
@@ -215,9 +224,9 @@ class Market(dict[str, Prices]):
         return None if row < 0 else self[instrument].prices.item(row)
 
     def priced_at(self, instrument: str, seq: int) -> int | None:
-        """Return when an instrument's last market event up to a journal position occurred, in ns."""
+        """Return when an instrument's newest market event up to a journal position occurred, in ns."""
         row = self[instrument].row_at(seq) if instrument in self else -1
-        return None if row < 0 else self[instrument].occurred_at(row)
+        return None if row < 0 else self[instrument].latest_at(row)
 
     def seq_by(self, at: int) -> int:
         """Return the journal position of the last market event observed up to a time, or 0."""

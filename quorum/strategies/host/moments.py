@@ -1,4 +1,4 @@
-"""The one place that waits for late bars, so that a strategy answers once for all bars of a period."""
+"""The one place that waits for late bars, so that a strategy which compares instruments gets a whole period."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ class Moments:
                 usual = close + delay if is_usual else close
                 if holding in self._compared and close >= own_close and (usual > own_close or is_live):
                     yield holding, now + grace if self._later else max(max(usual, now) + grace, free_until)
-                elif close == own_close:
+                elif close == own_close and self._compared:  # otherwise each rule reads only its own bars
                     yield holding, max(close, now) + grace if grace else now
 
     def _free_until(self, now: int) -> int:

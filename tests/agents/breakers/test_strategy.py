@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.settings import started
+from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -81,3 +83,39 @@ def test_a_risk_file_that_fails_calls_a_person() -> None:
     answers = order_scene().send(make_input(HaltRequested, 2, "book", reason="why", is_failure=True))
     assert only(BreakerTripped, answers).rule == "custom_failed"
     assert only(AlertRaised, answers).severity == "critical"
+
+
+def lagging(lag_bars: int, bar_s: int = 1, behind_until: float = 0) -> list[Event]:
+    """Return what a book emits for 90 bars, each of which its strategy answers "long" just after a later bar."""
+    scene = order_scene()
+    scene.desk = started(make_book(models=0, strategy={"rule": "ema_cross"}, features={"bar_s": bar_s}), began_at=T0)
+    scene.witness.desk = scene.desk
+    events = scene.send(clock(1), backlog(1, behind_until))
+    seen = []
+    for n in range(1, 91):
+        minutes = 1 + n * bar_s / 60
+        seen.append(scene.desk.seq + 1)
+        events += scene.send(replace(bar(minutes, 100.0, interval_s=bar_s), id=f"bar-{n}"))
+        if n > lag_bars:
+            answer = stated(minutes, *wants(minutes, "long").targets, saw=seen[-1 - lag_bars])
+            events += scene.send(replace(answer, id=f"answer-{n}"))
+    return events
+
+
+@pytest.mark.parametrize(("lag_bars", "bar_s"), [(1, 1), (9, 1), (1, 30)])
+def test_a_strategy_that_lags_a_little_is_followed_and_is_not_silent(lag_bars: int, bar_s: int) -> None:
+    events = lagging(lag_bars, bar_s)
+    assert only(OrderRequested, events).observed_at == at(1 + (1 + lag_bars) * bar_s / 60)
+    assert not all_of(BreakerTripped, events)
+
+
+@pytest.mark.parametrize(("lag_bars", "bar_s"), [(11, 1), (2, 30)])
+def test_a_strategy_that_lags_far_is_not_followed(lag_bars: int, bar_s: int) -> None:
+    events = lagging(lag_bars, bar_s)
+    assert not all_of(OrderRequested, events)
+    assert only(BreakerTripped, events).rule == "silent_strategy"
+
+
+def test_a_lagging_answer_to_a_bar_of_the_backlog_trades_nothing() -> None:
+    order = only(OrderRequested, lagging(5, behind_until=1.5))
+    assert order.observed_at == at(1 + 35 / 60)

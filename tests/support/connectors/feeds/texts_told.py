@@ -38,7 +38,10 @@ class RecordingSink:
     def heartbeat(self) -> None:
         self.heartbeats += 1
 
-    def alert(self, key: str, severity: str, text: str) -> None:
+    def check_split(self, key: str, at: int) -> None:
+        pass
+
+    def alert(self, key: str, severity: str, text: str, *, is_about_hold: bool = False) -> None:
         self.alerts.append((key, severity, text))
 
     def skip(self, why: str) -> None:

@@ -36,8 +36,8 @@ live: $(or $(wildcard .venv/.ready),.venv/.paper) ## Trade an invented market wi
 
 .PHONY: live-kafka
 live-kafka: .venv/.ready #: Run `make live` on a local Kafka broker (needs a JDK and Maven, no Docker)
-	@$(PY) deploy/kafka/broker.py .venv/bin/quorum live examples/live.yaml --set name=live-kafka --feeds implied --serve \
-	    --lake .kafka/lake --yes
+	@$(PY) deploy/kafka/broker.py .venv/bin/quorum live examples/live.yaml --set name=live-kafka --feeds implied \
+	    --port 8600 --lake .kafka/lake --yes
 
 .PHONY: serve
 serve: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Explore the runs in out/, such as the demo's, in a browser

@@ -98,19 +98,19 @@ services:
       context: .
       args:
         QUORUM_COMMIT: ${QUORUM_COMMIT:-}
-    command: [ops, worker, sequencer, "/books/${QUORUM_BOOK:-live.yaml}", --worker, sequencer-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, sequencer, "/books/${QUORUM_BOOK:-live.yaml}", --worker, sequencer-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
   desk:
     <<: *worker
-    command: [ops, worker, desk, "/books/${QUORUM_BOOK:-live.yaml}", --worker, desk-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, desk, "/books/${QUORUM_BOOK:-live.yaml}", --worker, desk-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
   strategy:
     <<: *worker
-    command: [ops, worker, strategy, "/books/${QUORUM_BOOK:-live.yaml}", --worker, strategy-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, strategy, "/books/${QUORUM_BOOK:-live.yaml}", --worker, strategy-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
   gateway:
     <<: *worker
-    command: [ops, worker, gateway, "/books/${QUORUM_BOOK:-live.yaml}", --worker, gateway-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, gateway, "/books/${QUORUM_BOOK:-live.yaml}", --worker, gateway-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
     env_file: [{path: .env.gateway, required: false}] # for keys with other names
     environment:
       <<: *environment
@@ -130,7 +130,7 @@ services:
 
   executor:
     <<: *worker
-    command: [ops, worker, executor, --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, executor, --worker, executor-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
   # The executor of an account at a venue, which may hold REAL MONEY.
   venue:
@@ -138,7 +138,7 @@ services:
     profiles: [venue]
     command: >-
       ops worker executor "/books/${QUORUM_BOOK:-live.yaml}" --venue "${VENUE:-}" ${VENUE_OPTIONS:-}
-      --worker venue-1 --host 0.0.0.0 --port 9100
+      --worker venue-1 --metrics-host 0.0.0.0 --metrics-port 9100
     environment: # a list, because Compose replaces no variables in the keys of a map
       - QUORUM_VENUE_${VENUE_ACCOUNT:-}_KEY=${VENUE_KEY:-}
       - QUORUM_VENUE_${VENUE_ACCOUNT:-}_SECRET=${VENUE_SECRET:-}
@@ -149,7 +149,7 @@ services:
     <<: *worker
     command: >-
       ops worker feed "/books/${QUORUM_BOOK:-live.yaml}" ${QUORUM_FEEDS:+--feeds "/books/$QUORUM_FEEDS"}
-      --worker feed-1 --host 0.0.0.0 --port 9100
+      --worker feed-1 --metrics-host 0.0.0.0 --metrics-port 9100
     env_file: [{path: .env.feed, required: false}] # for keys with other names
     environment:
       <<: *environment
@@ -164,13 +164,13 @@ services:
 
   sentiment:
     <<: *worker
-    command: [ops, worker, sentiment, --worker, sentiment-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, sentiment, --worker, sentiment-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
   # Builds bars from trades for your own consumers. A book needs none of them, because its desk builds its own.
   bars:
     <<: *worker
     profiles: [bars]
-    command: [ops, worker, bars, --worker, bars-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, bars, --worker, bars-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
   # Starts or changes the book, and exits.
   book:
@@ -199,7 +199,7 @@ services:
 
   archiver:
     <<: *worker
-    command: [ops, worker, archiver, --lake, "s3://quorum/lake", --worker, archiver-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, archiver, --lake, "s3://quorum/lake", --worker, archiver-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
     environment: *lake
     depends_on:
       kafka:
@@ -211,7 +211,7 @@ services:
   alerts:
     <<: *worker
     profiles: [alerts]
-    command: [ops, worker, alerts, "/books/${QUORUM_ROUTES:-alerts.yaml}", --worker, alerts-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, alerts, "/books/${QUORUM_ROUTES:-alerts.yaml}", --worker, alerts-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
     env_file: [{path: .env.alerts, required: false}]
     depends_on: [] # it reports a broker that does not start
 

@@ -201,3 +201,4 @@ nav:
           - decisions/0024-alerts-through-apprise.md
           - decisions/0025-strategies-outside-one-reconciling-step.md
           - decisions/0026-providers-through-a-library.md
+          - decisions/0027-one-trip-through-the-journal.md

@@ -74,6 +74,8 @@ def see(desk: Desk, row: Row) -> Sequence[Candle]:
         desk.touch(holding.trading)
     if holding.trade and holding.name in desk.changed:
         following.note_price(desk, holding, holding.trade)
+    if desk.bars_due_at and closed and not are_bars_due(desk, desk.holdings):
+        desk.due = min(desk.due, desk.now)  # the last late bar ends the wait
     return closed
 
 

@@ -177,11 +177,11 @@ class Client:
 
 
 def paper(output: Path, *arguments: str) -> None:
-    """Be `quorum paper`."""
+    """Be `quorum live`, which is `quorum paper` for a book without accounts."""
     with output.open("ab") as file:
         for stream in (1, 2):
             os.dup2(file.fileno(), stream)
-    sys.argv = ["quorum", "paper", *arguments]
+    sys.argv = ["quorum", "live", *arguments]
     run()
 
 

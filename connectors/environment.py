@@ -70,6 +70,14 @@ def withhold_keys(named: Collection[str] = ()) -> bool:
     return bool(keys)
 
 
+def erase_variables(prefix: str) -> None:
+    """Remove the variables whose names begin so from this process and its future children, without keeping them."""
+    with _moving:
+        for name in [each for each in os.environ if each.startswith(prefix)]:
+            _erase(name)
+            del os.environ[name]
+
+
 @contextmanager
 def keys_restored() -> Iterator[None]:
     """On leaving the block, put back the API keys that `withhold_keys` removed from the environment inside it.

@@ -17,6 +17,8 @@ from quorum.schemas.errors import SecretError
 
 AWS = "AWS"
 """Name used in a binding for the credentials that AWS's own credential chain finds."""
+VENUE_PREFIX = "QUORUM_VENUE_"
+"""How the variables with the keys of accounts begin."""
 ALPACA_KEYS = ("APCA_API_KEY_ID", "APCA_API_SECRET_KEY")
 MODEL_SERVICES = {
     "anthropic": "https://api.anthropic.com",
@@ -148,3 +150,8 @@ def _binding(text: str) -> tuple[str, int, str]:
         raise SecretError(f"{BINDINGS} must have the form HOST=VARIABLE or HOST:PORT=VARIABLE, separated by commas")
     host, port, variable = found.groups()
     return host.lower(), int(port) if port else _PORTS["https"], variable
+
+
+def without_venue_keys(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment without the keys that can trade. Those for Alpaca's prices are among them."""
+    return {name: x for name, x in environment.items() if not name.startswith(VENUE_PREFIX) and name not in ALPACA_KEYS}

@@ -151,7 +151,7 @@ class TelegramBot:
             case InvalidToken():
                 text = f"Telegram does not know the token in {self._variable}; ask @BotFather for it"
             case Conflict():
-                text = "another program reads this bot's messages; give each `quorum paper` a bot of its own"
+                text = "another program reads this bot's messages; give each book's process a bot of its own"
             case RetryAfter():
                 return DeliveryError("Telegram asks for fewer messages", float(re.findall(r"\d+", error.message)[-1]))
             case BadRequest() | ChatMigrated() | Forbidden():

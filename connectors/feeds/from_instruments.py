@@ -41,12 +41,14 @@ YAHOO_REQUEST_S = 15.0
 """Seconds between two requests for a price. Yahoo states no limit, and blocks those who ask often."""
 
 
-def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[str, Kind]:
+def implied_feeds(
+    book: Book, given: Mapping[str, Kind], url: str = "", accounts: Mapping[str, Account] | None = None
+) -> dict[str, Kind]:
     """Return all feeds that a book needs, by name: the `given` ones, and those derived from the book.
 
     Feeds are derived for the book's `follow` setting, and for instruments at an exchange, IB or Yahoo that no given
     feed covers. `url` replaces the addresses of those venues, and exchanges are then polled. Sends no request. Raises
-    FeedError if a venue's name looks like a misspelled exchange.
+    FeedError if a venue's name looks like a misspelled exchange. `accounts` replace those of the book.
     """
     missing, feeds = unfed(book, given), dict(given)
     groups: dict[tuple[str, str], list[Instrument]] = {}
@@ -54,7 +56,7 @@ def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[
         if instrument.id in missing:
             groups.setdefault((venue_of(instrument.id), instrument.kind), []).append(instrument)
     for (venue, kind), instruments in groups.items():
-        account = book.accounts.get(venue)
+        account = (accounts or book.accounts).get(venue)
         feed: Kind | None = None
         if account and account.kind == "ib":
             feed = _ib_feed(book, account, instruments, url, sum(type(each) is IbFeed for each in feeds.values()))

@@ -53,7 +53,7 @@ locals {
   tasks = merge(
     {
       for name, service in local.services : name => merge(service, {
-        command = concat(["ops", "worker"], service.command, ["--worker", name, "--host", "0.0.0.0", "--port", tostring(local.health_port)])
+        command = concat(["ops", "worker"], service.command, ["--worker", name, "--metrics-host", "0.0.0.0", "--metrics-port", tostring(local.health_port)])
       })
     },
     {

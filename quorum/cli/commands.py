@@ -56,8 +56,8 @@ PANELS = {
         "models": Entry("models.commands:commands", "Test, record and train voters; rank them with `quorum arena`."),
     },
     "Live": {
-        "paper": Entry("live.paper:paper", "Trade one book live in one process, with its feeds and web UI."),
-        "live": Entry("live.live:live", "Trade live on Kafka, for many books and machines."),
+        "paper": Entry("live.paper:paper", "Trade one book on live prices with simulated money."),
+        "live": Entry("live.live:live", "Trade a book as it is written, with real money if it has accounts."),
         "status": Entry("live.status:status", "Show state, equity, positions and alerts of running books."),
         "books": Entry("live.books:commands", "Start, change, export or retire running books."),
         "control": Entry("live.control:commands", "Pause, resume or kill a book; approve what waits for you."),

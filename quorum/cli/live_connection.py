@@ -42,12 +42,12 @@ def cluster() -> Kafka:
 
 
 def is_kafka_chosen() -> bool:
-    """Return whether the environment names a cluster. Commands then go there, and never to a book of `quorum paper`."""
+    """Return whether the environment names a cluster. Commands then go there, and never to an embedded log."""
     return any(os.environ.get(f"QUORUM_KAFKA_{name}") for name in ("BOOTSTRAP", "NAMESPACE"))
 
 
 def log_of(book: str) -> EventLog:
-    """Return the event log of a live book: the local one of `quorum paper` if there is one, or else Kafka's.
+    """Return the event log of a live book: its embedded one if there is one, or else Kafka's.
 
     If the environment names a Kafka cluster, it is always Kafka's.
     """
@@ -57,8 +57,8 @@ def log_of(book: str) -> EventLog:
 def live_logs(book: str = "") -> list[EventLog]:
     """Return the event logs in which to look for a live book, or for all books if `book` is empty; at least one.
 
-    If the environment names a Kafka cluster, that is the only one. Otherwise they are this user's logs of `quorum
-    paper`, and a broker on this machine if it has Quorum's topics. Raises QuorumError if only paper books of other
+    If the environment names a Kafka cluster, that is the only one. Otherwise they are this user's embedded
+    logs, and a broker on this machine if it has Quorum's topics. Raises QuorumError if only paper books of other
     names exist, or if there is neither a paper book nor a way to Kafka.
     """
     if is_kafka_chosen():
@@ -77,7 +77,7 @@ def live_logs(book: str = "") -> list[EventLog]:
         if book:
             raise QuorumError(f"no book {book!r} is running; running books: {', '.join(each.book for each in others)}")
         return own
-    no_book = f"`quorum paper` has no book in {books_folder()}"
+    no_book = f"there is no book in {books_folder()}"
     if find_spec("confluent_kafka") is None:
         raise QuorumError(f"{no_book}, and for books on Kafka, {not_installed('confluent_kafka', 'live')}")
     if broker == "foreign":

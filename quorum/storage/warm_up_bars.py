@@ -12,8 +12,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven
-from quorum.storage.warm_up_events import History, bar_tables
-from quorum.strategies.host.loading import Load, load_file
+from quorum.storage.warm_up_events import History, LiveHistory, bar_tables
 
 CLOSED_NS = 4 * NS_PER_DAY
 """Longest time for which a market that is not always open may be closed."""
@@ -22,14 +21,16 @@ SHORT_GAP = 5
 """Number of bars that may always be missing between history and the start of an own rule."""
 
 
-def histories(archive: Place, book: Book, now: int, operator: str, load: Load = load_file) -> list[HistoryGiven]:
+def histories(
+    archive: Place, book: Book, now: int, operator: str, kind: type[History | LiveHistory] = History
+) -> list[HistoryGiven]:
     """Read the bars before `now` that warm up a live book's indicators, and return one event per instrument with bars.
 
-    `operator` is recorded as their sender. The book's Python files are run with `load`, whose default is only safe for
+    `operator` is recorded as their sender. The default `kind` runs the book's Python files here, which is only safe for
     a book that the user has named. Raises ArchiveError if the archive or lake has none of the instruments, or if its
     last bars are too old for useful averages.
     """
-    history, interval_ns = History(book, load), book.features.bar_s * NS_PER_S
+    history, interval_ns = kind(book), book.features.bar_s * NS_PER_S
     needed = history.needed
     gap = max(needed // 10, SHORT_GAP) if book.strategy.code else needed  # a window would hide a longer gap
     first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span

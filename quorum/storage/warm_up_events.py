@@ -26,6 +26,8 @@ from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.loading import Load, load_file
 from quorum.strategies.host.warm_up import in_latest_shares, learned
+from quorum.strategies.isolation import run_isolated
+from quorum.strategies.runtime import live, require_allowed_live
 
 MAX_CANDLES = 4_000
 """Most bars that fit into a record with all their fields."""
@@ -107,6 +109,40 @@ class History:
         first, high, low, close, volume, opened_s = values
         bar = PastBar(high=high, low=low, close=close)
         return replace(bar, open=first, volume=volume, opened_at=int(opened_s) * NS_PER_S) if self._has_candles else bar
+
+
+class LiveHistory:
+    """A `History` for a process that may hold a venue's keys. The book's own files run in a child process."""
+
+    def __init__(self, book: Book) -> None:
+        """The book may come from a topic, so this raises UntrustedError unless its files may run on this machine."""
+        for code in book.hosted_code:
+            require_allowed_live(code)
+        self._book = book
+        self.needed, self.wanted = run_isolated([book], tuple[int, int], _numbers_of_bars, book)
+
+    def events(
+        self,
+        found: Sequence[Floats],
+        frames: Callable[[], Iterable[Frame]],
+        now: int,
+        operator: str,
+        actions: Sequence[ActionTaken] = (),
+    ) -> list[HistoryGiven]:
+        """Build the events that give the book its warm-up bars; see `History.events`."""
+        arguments = self._book, found, list(frames()), now, operator, actions
+        return run_isolated([self._book], list[HistoryGiven], _events_of, *arguments)
+
+
+def _numbers_of_bars(book: Book) -> tuple[int, int]:
+    history = History(book, live())
+    return history.needed, history.wanted
+
+
+def _events_of(
+    book: Book, found: Sequence[Floats], frames: list[Frame], now: int, operator: str, actions: Sequence[ActionTaken]
+) -> list[HistoryGiven]:
+    return History(book, live()).events(found, lambda: frames, now, operator, actions)
 
 
 def less_dividends(bars: Floats, actions: Sequence[ActionTaken], interval_ns: int) -> Floats:

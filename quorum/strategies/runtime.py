@@ -15,6 +15,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.loading import Load, is_function, load_file
+from quorum.strategies.isolation import run_isolated
 from quorum.strategies.library import built_in_name
 
 BAR_BYTES = 80
@@ -41,14 +42,19 @@ def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
         raise UntrustedError(code)
 
 
+def require_allowed_live(code: Code, named: Collection[Code] = ()) -> None:
+    """Raise UntrustedError unless code is trusted, is among `named`, or may run live without the user's keys."""
+    if not may_run_live(code):
+        require_trusted(code, named)
+
+
 def live(named: Collection[Code] = ()) -> Load:
     """Return a loader of strategy files that runs only built-in rules, the files in `named`, and those trusted on this
     machine.
     """
 
     def load_trusted(code: Code) -> Mapping[str, object]:
-        if not may_run_live(code):
-            require_trusted(code, named)
+        require_allowed_live(code, named)
         return load_file(code)
 
     return load_trusted
@@ -66,7 +72,10 @@ def check_code(book: Book) -> None:
 
 
 def check_live_code(book: Book) -> None:
-    """Load a book's strategy, risk file and trained model, and raise BookError unless the book can run live."""
+    """Load a book's strategy, risk file and trained model, and raise BookError unless the book can run live.
+
+    A user's files run in a child process.
+    """
     if book.execution.at == "same_close":
         raise BookError(
             f"{book.name} cannot trade live at a close that has passed; set execution.at to `now` or `close`"
@@ -75,6 +84,10 @@ def check_live_code(book: Book) -> None:
         from quorum.connectors.documents import library_of  # noqa: PLC0415 - most books have none
 
         library_of(book)  # a missing one would otherwise show only as alerts
+    run_isolated([book], None, _check_warm_up, book)
+
+
+def _check_warm_up(book: Book) -> None:
     if strategy := Host(started(book)).strategy:
         inputs = strategy.inputs
         bars = len(inputs.graph.timeframes) + max([each.most or 0 for each in inputs.histories], default=0)

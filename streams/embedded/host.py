@@ -33,9 +33,10 @@ from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.parts import record_of
 from quorum.streams.embedded.store import INPUTS, PAGE, POLL_S, Cursor, Row
 from quorum.streams.journal.clock import JournalClock
-from quorum.streams.journal.entries import TICK_NS, Entries, crash_alert
+from quorum.streams.journal.entries import Entries, crash_alert
 from quorum.streams.journal.intake import REMEMBERED_IDS, Intake, alert_about
 from quorum.streams.monitoring import metrics
+from quorum.streams.pace import TICK_NS
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.raw_records import Record, own_record, read_head, refusal
 from quorum.streams.strategy.attached import AttachedStrategies

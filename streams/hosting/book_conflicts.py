@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
 
 from quorum.agents.common.changes import sharing_refusal
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.store import books_folder
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry, loaded_registry
 
@@ -15,7 +18,7 @@ from quorum.streams.journal.registry import Registry, loaded_registry
 def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> None:
     """Raise BookError if a book's name is duplicated or retired, or if it conflicts with another over an account.
 
-    A book that is new on Kafka may not have the name of a SQLite log either.
+    A book that has run on Kafka never starts on a SQLite log, nor the other way round: it would lack its positions.
     """
     names, running = [book.name for book in books], {book.name for book in registry.books}
     if twice := sorted({name for name in names if names.count(name) > 1}):
@@ -26,8 +29,43 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
         embedded = [each for log in EmbeddedLog.all() for each in loaded_registry(log).books] if book.accounts else []
         if refusal := sharing_refusal(book, [*registry.books, *books, *embedded]):
             raise BookError(refusal)
-        if book.name not in running and not isinstance(event_log, EmbeddedLog):
+        if book.name in running:
+            continue
+        if isinstance(event_log, EmbeddedLog):
+            _refuse_book_of_kafka(book.name)
+        else:
             _refuse_second_copy(book.name)
+
+
+def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
+    """Note on this machine that these books run on Kafka, if `event_log` is there."""
+    for book in () if isinstance(event_log, EmbeddedLog) else books:
+        with suppress(OSError):  # a read-only folder can get no SQLite log either
+            books_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+            _kafka_note(book.name).write_text(f"{event_log.where}\n", encoding="utf-8")
+
+
+def is_taken_by_live_book(name: str) -> bool:
+    """Return whether a book of this name has run on Kafka, or has a SQLite log with accounts."""
+    embedded = EmbeddedLog.of(name)
+    if not embedded.store.exists:
+        return _kafka_note(name).exists()
+    with closing(embedded.store):
+        registry = loaded_registry(embedded)
+    return any(book.accounts for book in (*registry.books, *registry.files.values()))
+
+
+def _kafka_note(name: str) -> Path:
+    return books_folder() / f"{name}.kafka"
+
+
+def _refuse_book_of_kafka(name: str) -> None:
+    note = _kafka_note(name)
+    if note.exists():
+        raise BookError(
+            f"{name} has its log on {note.read_text('utf-8').strip()}; continue it there with --kafka or"
+            f" QUORUM_KAFKA_BOOTSTRAP. To start a new book without Kafka, choose another name, or delete {note}"
+        )
 
 
 def _refuse_second_copy(name: str) -> None:

@@ -1,4 +1,4 @@
-"""Assembles and runs the process of `quorum paper`: one book, with its log in SQLite."""
+"""Assembles and runs the process of one book whose log is in SQLite."""
 
 from __future__ import annotations
 

@@ -80,12 +80,12 @@ class Process:
         """Add the part that gives the books the newest bars of an archive."""
         from quorum.connectors.store.protocol import place_of
         from quorum.storage.warm_up_bars import histories
-        from quorum.strategies.runtime import live
+        from quorum.storage.warm_up_events import LiveHistory
         from quorum.streams.ops.warmup import WarmUp
 
         def read() -> Iterator[HistoryGiven]:
             for book in books:
-                yield from histories(place_of(archive), book, time.time_ns(), getuser(), live())
+                yield from histories(place_of(archive), book, time.time_ns(), getuser(), LiveHistory)
 
         self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
 

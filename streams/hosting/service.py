@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from decimal import Decimal
 from functools import cache, partial
 from logging import getLogger
@@ -15,11 +16,12 @@ from quorum.connectors.store.opening import open_store
 from quorum.display.choices import one_of
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import BookError, KafkaError, StoreError
+from quorum.schemas.errors import BookError, KafkaError, ReplacedError, StoreError
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.schemas.topics import Role as User
 from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.hosting.recovery import starts_of
+from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka import admin, topic_check
 from quorum.streams.kafka.access_errors import await_rights
@@ -29,9 +31,11 @@ from quorum.streams.kafka.reading import newest_position
 from quorum.streams.kafka.settings import Kafka, kafka_from, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
-from quorum.streams.supervision import Part
+from quorum.streams.shutdown import END_S
+from quorum.streams.supervision import Part, Threads
 
 if TYPE_CHECKING:
+    from quorum.connectors.venues.credentials import Credentials
     from quorum.streams.live import Role
     from quorum.streams.processing.book_feeds import FeedPlan
     from quorum.streams.processing.workers import ProcessedRole
@@ -46,6 +50,7 @@ class Service(Process):
         super().__init__(KafkaLog(self.kafka), worker or default_name, port, host, [self.kafka.password, *secrets])
         self.acts_as: list[User] = []
         """The Kafka roles whose rights its parts need."""
+        self._executors: dict[str, Callable[[threading.Event], None]] = {}
 
     def connect(self) -> None:
         """Create missing topics, and read which books run. Raises KafkaError."""
@@ -103,7 +108,64 @@ class Service(Process):
                 self.parts[group[0] + suffix] = partial(Child, group[0] + suffix, job, self.health)
             options |= {"name": self.worker, "extra_roles": self.parts}
             freeze()  # a full collection of all modules would stop every role for over 100 ms
-            Worker(self.kafka, self.registry, own, self.health, **options).run(stopping)
+            with self._executing(stopping):
+                Worker(self.kafka, self.registry, own, self.health, **options).run(stopping)
+
+    def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
+        """Add the executor of the real account `name`, after checking that its API key and settings are safe.
+
+        Raises VenueError if they are not. If the venue is down, the executor checks as soon as it is back.
+        """
+        from quorum.connectors.venues.adapter_choice import open_venue
+        from quorum.connectors.venues.credentials import signing_secret
+        from quorum.streams.executor.live_executor import await_venue, outage_during, require_safe
+        from quorum.streams.executor.worker import VenueExecutor
+
+        self.hide(keys.secrets)
+        clock = SteadyClock()
+        secret = signing_secret(book.accounts[name], keys)
+        venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, clock)))
+        check = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))  # it has to pass only once
+        outage_during(check)
+
+        def execute(stop: threading.Event) -> None:
+            if await_venue(check, self.health, stop):
+                VenueExecutor(self.kafka, book, name, venue, self.health, clock, secret).run(stop)
+
+        self.acts_as.append("venue")
+        self._executors[f"{book.name}@{name}"] = execute
+
+    @contextmanager
+    def _executing(self, stopping: threading.Event) -> Iterator[None]:
+        """Run the executors of real accounts during the block. A failure sets `stopping`, and is raised at the end.
+
+        One that another worker has replaced just ends, or the two would take the account from each other in turn.
+        """
+        failures: list[Exception] = []
+
+        def work(name: str, execute: Callable[[threading.Event], None], stop: threading.Event) -> None:
+            try:
+                execute(stop)
+            except ReplacedError as error:
+                getLogger("quorum.worker").warning("executor ended", extra={"part": name, "error": str(error)})
+            except Exception as error:  # noqa: BLE001 - raised below
+                failures.append(error)
+                stopping.set()
+
+        def wind_down(_: threading.Event) -> None:
+            stopping.wait()
+            for stop in stops:  # at once, since they need the longest
+                stop.set()
+
+        stops = [threading.Event() for _ in self._executors]
+        with Threads(END_S) as threads:
+            for (name, execute), stop in zip(self._executors.items(), stops, strict=True):
+                threads.start(name, partial(work, name, execute), stop)
+            if stops:
+                Threads().start("wind-down", wind_down)
+            yield
+        if failures:
+            raise failures[0]
 
     def run_alerts(self, routes: Path) -> None:
         """Deliver alerts. Unlike other roles, this one starts without Kafka, to report that it is missing."""

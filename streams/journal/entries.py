@@ -10,18 +10,15 @@ from __future__ import annotations
 import msgspec
 
 from quorum.display.formats import moment, span
-from quorum.schemas.base import NS_PER_S, Event, derived_event, market_id
+from quorum.schemas.base import Event, derived_event, market_id
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested, ClockTicked, Command, clock_id
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.journal.intake import identity_of
+from quorum.streams.pace import BEHIND_NS
 from quorum.streams.raw_records import EntryHead
 
-TICK_NS = NS_PER_S
-"""Interval of clock entries, in ns."""
-BEHIND_NS = 5 * NS_PER_S
-"""Delay in ns above which a book is behind, and opens no positions."""
 _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 

@@ -32,7 +32,7 @@ from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_T
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.command_watch import CommandWatch
 from quorum.streams.journal.deletions import HALTING, deletion_alert, deletion_halt, may_affect
-from quorum.streams.journal.entries import BEHIND_NS, TICK_NS, crash_alert
+from quorum.streams.journal.entries import crash_alert
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.journal.landmarks import is_from_executor, loss_alert
 from quorum.streams.journal.registry import LOST_SETTINGS, Registry
@@ -44,6 +44,7 @@ from quorum.streams.kafka.reading import newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Place
 from quorum.streams.monitoring.metrics import SequencerMeter
+from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.raw_records import Record, own_record
 from quorum.streams.strategy.attached import AttachedStrategies
 from quorum.streams.strategy.worker import Batch

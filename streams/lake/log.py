@@ -215,11 +215,11 @@ class ClusterLake(LakeLog):
 
 
 class EmbeddedLake(LakeLog):
-    """What `quorum paper` has moved out of its SQLite file: one chain of segments for all topics."""
+    """What a book without Kafka has moved out of its SQLite file: one chain of segments for all topics."""
 
     is_archive = False
     left_out = (
-        "that the lake was not replaced or cut off; `quorum paper` archives only old events, and the book's own folder"
+        "that the lake was not replaced or cut off; an embedded log archives only old events, and the book's own folder"
         " has the rest: there, audit the result of `quorum books export`"
     )
 
@@ -332,7 +332,7 @@ def open_lake(where: str, book: str, on_progress: OnProgress) -> LakeLog:
 
 
 def _embedded_logs(store: Store, depth: int) -> Iterator[tuple[str, Store]]:
-    """Yield the book and the place of each log of `quorum paper`, which archives to LAKE/BOOK/ID."""
+    """Yield the book and the place of each embedded log, which archives to LAKE/BOOK/ID."""
     if manifests := [each.key for each in store.level(f"{parts.MANIFESTS}/")[1] if each.key.endswith(".json")]:
         yield read_link(store, manifests[0], store.get(manifests[0]) or b"", parts.Manifest).book, store
     elif depth:

@@ -12,6 +12,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.strategy import rebalances
+from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import live
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
@@ -74,11 +75,22 @@ def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
         yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"
 
 
-def rule_effects(desk: Desk, after: Book) -> Iterator[str]:
-    """Yield lines that tell the user how the settings `after` would affect a running strategy and its positions.
+def rule_effects(desk: Desk, after: Book) -> list[str]:
+    """Return lines that tell the user how the settings `after` would affect a running strategy and its positions.
 
-    This runs the new strategy file, and the old one if it is trusted.
+    This runs the new strategy file, and the old one if it is trusted, in a child process.
     """
+    saved = desk.book, desk.began_at, desk.snapshot()
+    return run_isolated([after, desk.book], list[str], _effects_on_saved_desk, *saved, after)
+
+
+def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: Book) -> list[str]:
+    desk = Desk(before, began_at)
+    desk.restore(snapshot)
+    return list(_rule_effects(desk, after))
+
+
+def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
     before, new = desk.book, Host(continued(desk, after), live(after.code))
     try:
         old = Host(desk, live(after.code)).strategy

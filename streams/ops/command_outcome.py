@@ -112,7 +112,7 @@ class Outcome(msgspec.Struct, frozen=True):
                     f" you repeat it or act there; it could not be followed: {self.unknown}{still_open}"
                 )
             case "sent":
-                why = "takes effect once `quorum paper` or a sequencer runs: check `quorum status`"
+                why = "takes effect once the book's process or a sequencer runs: check `quorum status`"
                 why = f"waits because {self.blocked}" if self.blocked else why
                 return (
                     f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; "

@@ -21,8 +21,7 @@ from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import BarClosed
-from quorum.storage.warm_up_events import History, bar_tables, end_of
-from quorum.strategies.runtime import live
+from quorum.storage.warm_up_events import LiveHistory, bar_tables, end_of
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.exchange import Past
@@ -56,7 +55,7 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. The book may come from
     a topic, so this raises UntrustedError unless its files may run here. Raises UnreachableError during an outage.
     """
-    history, instruments = History(book, live()), tuple(instrument.id for instrument in book.instruments)
+    history, instruments = LiveHistory(book), tuple(instrument.id for instrument in book.instruments)
     pasts = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
     bars = [bar for each in pasts.values() for bar in each.bars]
     actions = [action for each in pasts.values() for action in each.actions or ()]

@@ -31,8 +31,8 @@ from quorum.storage.rundir import RunDir
 from quorum.storage.unjournaled import Unjournaled
 from quorum.streams.event_log import BookLog
 from quorum.streams.journal.deletions import deletion_alert
-from quorum.streams.journal.entries import BEHIND_NS
 from quorum.streams.journal.intake import ADDRESSED, Intake, head_of
+from quorum.streams.pace import BEHIND_NS
 from quorum.streams.raw_records import Record
 
 MAX_LAG_NS = MAX_LAG_MIN * NS_PER_MIN

@@ -282,7 +282,7 @@ def about_prices(value: BookValue | None) -> str:
 
 def _why_no_worker(view: BookView, now: int) -> str:
     if view.is_down:
-        return "its process is not running; continue it with `quorum paper BOOK.yaml`"
+        return f"its process is not running; continue it with `quorum {'live' if view.accounts else 'paper'} BOOK.yaml`"
     if view.journal_seq is None and view.seq:
         return f"its journal is missing, although a desk had reached entry {view.seq:,}; see docs/runbook/lost-topic.md"
     if view.journal_seq is None:

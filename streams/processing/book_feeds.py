@@ -16,6 +16,7 @@ from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
+from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, FeedError, LogError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, clock_id
@@ -43,15 +44,22 @@ log = getLogger("quorum.feed")
 class FeedPlan:
     """Chooses the feeds for a set of books: those configured explicitly, and those that the instruments imply."""
 
-    def __init__(self, given: Mapping[str, Kind], url: str = "") -> None:
-        """`given` are the feeds of a file. `url` replaces the addresses of the venues."""
-        self._given, self._url = given, url
+    def __init__(
+        self, given: Mapping[str, Kind], url: str = "", priced_like: Mapping[str, Account] | None = None
+    ) -> None:
+        """`given` are the feeds of a file. `url` replaces the addresses of the venues.
+
+        A book without accounts gets its prices as if it had those in `priced_like`.
+        """
+        self._given = given
+        self._url = url
+        self._priced_like = dict(priced_like or {})
 
     def feeds(self, books: Sequence[Book]) -> dict[str, Kind]:
         """Return the feeds' settings by name. If books share an instrument, its feed uses their shortest bar length."""
         feeds = dict(self._given)
         for book in sorted(books, key=lambda book: book.features.bar_s):
-            feeds = implied_feeds(book, feeds, self._url)
+            feeds = implied_feeds(book, feeds, self._url, book.accounts or self._priced_like)
         return feeds
 
     def check(self, books: Sequence[Book], running: Collection[Book]) -> list[str]:

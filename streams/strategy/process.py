@@ -14,24 +14,22 @@ import time
 from collections.abc import Iterable, Mapping
 from logging import getLogger
 from multiprocessing.connection import Connection, Pipe
-from pathlib import Path
 from signal import SIG_IGN, signal
 from typing import IO, NoReturn
 
 import msgspec
 
-from quorum.connectors.environment import keys_in
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, decode_own, encode
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.strategies.host.follower import Answer, Follower
+from quorum.strategies.isolation import MAX_REPLY_BYTES, environment_for_own_code
 from quorum.streams.shutdown import SIGNALS
 
 HUNG_S = 300.0
 """Seconds after which a call to the strategy's process counts as hung. The desk blocks new entries much sooner."""
 POLL_S = 0.2
-MAX_REPLY_BYTES = 256_000_000
 MAX_ANSWERS = 100
 MAX_LINE_BYTES, MAX_LINES_PER_MINUTE = 2_000, 200
 """How much of the child's output is logged."""
@@ -69,7 +67,7 @@ class FollowerProcess:
             program = f"from {__name__} import main; main({theirs.fileno()})"
             self._process = subprocess.Popen(  # noqa: S603 - our own module
                 [sys.executable, "-Puc", program, name, msgspec.json.encode(banned)],
-                env=_environment(),
+                env=environment_for_own_code(),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -134,13 +132,6 @@ class FollowerProcess:
         except (EOFError, OSError, msgspec.MsgspecError):
             raise ProcessLostError("has crashed or was killed; see the worker's log") from None
         raise ProcessLostError(f"has not answered for {HUNG_S:g} s", has_hung=True)
-
-
-def _environment() -> dict[str, str]:
-    """Return the environment without the keys of venues, Kafka and AWS. Only trusted code sees the user's others."""
-    hidden = {name for name in keys_in(os.environ) if name.startswith(("QUORUM_", "AWS_"))} - {"QUORUM_STATE_KEY"}
-    kept = {name: x for name, x in os.environ.items() if name not in hidden and not name.startswith("QUORUM_VENUE_")}
-    return kept | {"PYTHONPATH": os.pathsep.join(str(Path(each).absolute()) for each in sys.path)}
 
 
 def _log_output(book: str, output: IO[bytes]) -> None:

@@ -26,8 +26,8 @@ from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.schemas.events.targets import HOST_PREFIX, StrategyWarned
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host.follower import Follower
-from quorum.strategies.library import built_in_name
-from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
+from quorum.strategies.isolation import has_own_code
+from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.strategy.process import FollowerProcess, ProcessLostError
 
 SAVE_EVERY_NS = 60 * NS_PER_S
@@ -415,7 +415,7 @@ class Strategies:
 
     def _isolate(self, book: Book) -> str:
         """Hand a book with a user's code over to a process, and return the objection to running it here."""
-        if all(map(built_in_name, book.hosted_code)):
+        if not has_own_code(book):
             return ""
         if book.name not in self._isolated:
             self._followers.drop(book.name)

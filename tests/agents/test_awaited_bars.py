@@ -81,3 +81,31 @@ def test_a_bar_that_is_dated_a_moment_before_another_is_not_awaited_again() -> N
     scene = Scene(rule_book(rule_file("return LONG"), keys))
     scene.send(late(1, 0.2, 100.0, keys[0]), replace(late(1, 0.3, 100.0, keys[1]), occurred_at=at(1.001)))
     assert [each.key for each in all_of(OrderRequested, scene.emitted)] == keys
+
+
+def three_instruments_in_their_third_minute() -> tuple[Scene, list[str]]:
+    """Return a book that holds the first of three instruments. Its rule is long above 99."""
+    keys = ["A/USD@a", "B/USD@a", "C/USD@a"]
+    scene = Scene(rule_book(rule_file("return bar.close > 99"), keys))
+    for minute in 1, 2:
+        for key, price in zip(keys, (100.0, 90.0, 90.0), strict=True):
+            for order in all_of(OrderRequested, scene.send(late(minute, 0.2, price, key))):
+                if order.role == "entry":
+                    scene.send(filled(order, 100, minutes=minute + 0.2 / 60))
+        for order in all_of(OrderRequested, scene.send(clock(minute + 0.5))):
+            if order.role == "entry":
+                scene.send(filled(order, 100, minutes=minute + 0.5))
+    return scene, keys
+
+
+def test_an_exit_does_not_wait_for_the_bars_of_other_instruments() -> None:
+    scene, keys = three_instruments_in_their_third_minute()
+    orders = all_of(OrderRequested, scene.send(late(3, 0.2, 98.9, keys[0])))
+    assert [(each.key, each.role) for each in orders] == [(keys[0], "exit")]
+
+
+def test_an_entry_follows_the_last_bar_of_its_moment_at_once() -> None:
+    scene, keys = three_instruments_in_their_third_minute()
+    assert not all_of(OrderRequested, scene.send(late(3, 0.2, 100.0, keys[1]), late(3, 0.3, 100.0, keys[0])))
+    orders = all_of(OrderRequested, scene.send(late(3, 0.4, 90.0, keys[2])))
+    assert [each.key for each in orders if each.role == "entry"] == [keys[1]]

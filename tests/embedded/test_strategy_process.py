@@ -15,7 +15,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.events.operations import StrategySaved
+from quorum.schemas.events.operations import AlertRaised, StrategySaved
 from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.storage.book.files import load_book
 from quorum.streams.strategy import process, worker
@@ -103,6 +103,7 @@ def test_a_stateful_numpy_strategy_trades_as_in_a_replay_across_kills(
         trade(rig, *prices[40:])
         assert rig.events(StrategySaved)
         assert not rig.entries(StrategyFailed)
+        assert [each.severity for each in rig.events(AlertRaised) if "restarted" in each.text] == ["warning"]
         live = [(x.side.upper(), float(x.quantity), float(x.price)) for x in rig.entries(OrderFilled)]
         rows = [f"{x.occurred_at},{x.price},{x.size}\n" for x in rig.entries(TradeTicked)]
         rig.audit(tmp_path / "live")

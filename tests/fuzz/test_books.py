@@ -25,6 +25,6 @@ def test_an_untrusted_book_feed_or_prompt_file_is_loaded_or_rejected(tmp_path: P
 
 
 def test_a_book_with_random_settings_trades_within_its_own_limits(tmp_path: Path) -> None:
-    books = [case for case in cases(seed=2, count=sized(60, nightly=150)) if case.kind == "book"]
+    books = [case for case in cases(seed=2, count=sized(60, nightly=200)) if case.kind == "book"]
     outcomes = Counter(outcome(case, tmp_path, market) for market, case in enumerate(books))
     assert outcomes["replayed"] > sized(5, nightly=30), outcomes

@@ -62,7 +62,7 @@ def write_routes(folder: Path, **settings: Any) -> str:
 
 
 def start_alerts(session: Session, routes: str) -> Any:
-    return session.start("ops", "worker", "--port=0", "alerts", routes)
+    return session.start("ops", "worker", "alerts", routes)
 
 
 def events_on(kafka: Kafka, topic: str) -> list[Event | None]:

@@ -179,7 +179,8 @@ def test_workers_wait_for_their_permissions_and_then_trade(
     ports = {role: free_port() for role in WORKERS}
     try:
         workers = [
-            session.start("ops", "worker", role, *options.get(role, ()), "--port", str(ports[role])) for role in WORKERS
+            session.start("ops", "worker", role, *options.get(role, ()), "--metrics-port", str(ports[role]))
+            for role in WORKERS
         ]
         for role, port in ports.items():
             names_it = partial(names_missing_permission, port, "texts" if role == "feed" else role)

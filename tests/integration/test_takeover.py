@@ -73,7 +73,7 @@ def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) ->
 
     with closing(Session(kafka, tmp_path)) as session:
         session.books = [tmp_path / "alpha.yaml"]
-        worker = session.start("live", "--worker=a", "--processes=6", f"--port={port}")
+        worker = session.start("live", "--worker=a", "--processes=6", f"--metrics-port={port}")
         session.wait_for_clocks(book)
         session.send_events(events, pause_s=0.005, limit=200)
         session.wait_until_processed(book)

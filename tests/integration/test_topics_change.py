@@ -89,7 +89,7 @@ class Live(Session):
     def begin(self, *options: str) -> None:
         self.books, self._port = [self.folder / "s.yaml"], free_port()
         self.books[0].write_text(yaml.safe_dump(BOOK))
-        arguments = str(self.books[0]), "--yes", "--worker=a", "--processes=1", f"--port={self._port}"
+        arguments = str(self.books[0]), "--yes", "--worker=a", "--processes=1", f"--metrics-port={self._port}"
         self.worker = self.spawn("live", *arguments, *options, prelude=JOURNAL_TIME)
         self.wait_for_clocks(load_book(self.books[0]))
 

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.environment import VARIABLES, without_keys
 from quorum.connectors.files.consent import gets_keys, guard_keys
+from quorum.connectors.keys import without_venue_keys
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.voters.protocol import NO_TURN, Answer, Opinion, no_opinion
@@ -119,7 +120,7 @@ def _environment(code: Code | None) -> dict[str, str]:
     if code is None:
         return without_keys()
     guard_keys(code)
-    return dict(VARIABLES) if gets_keys(code) else without_keys()
+    return without_venue_keys(VARIABLES if gets_keys(code) else without_keys())
 
 
 def untrusted(code: Code) -> Answer:

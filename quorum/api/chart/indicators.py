@@ -21,6 +21,8 @@ from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import Graph
 from quorum.api.chart.labels import field_label, label_of, wrapped_label
 from quorum.api.chart.view import timeframe_of
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.keys import VENUE_PREFIX
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
 from quorum.reports.timeframes import Timeframe
@@ -34,6 +36,7 @@ from quorum.strategies.host.errors import described
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in
 from quorum.strategies.host.playback import Playback
+from quorum.strategies.library import built_in_name
 from quorum.strategies.runtime import require_trusted
 
 MAX_ZONES = 150
@@ -226,6 +229,10 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
         return {label_of(ta.ema(each)): Drawn({"": ta.ema(each)}) for each in periods}, 0
     if code.files is not None:
         raise BookError("the file of a model loads its libraries, so the server does not run it")
+    if not built_in_name(code) and any(name.startswith(VENUE_PREFIX) for name in VARIABLES):
+        raise BookError(
+            "this process has a venue's keys, so it runs none of your code; use `quorum serve` without them"
+        )
     require_trusted(code)
     rule = rule_in(code, load_file(code))
     given = Parameters.of(rule, book).values

@@ -54,7 +54,9 @@ def open_original(source: str, book: str, archive: str | None) -> Iterator[Origi
             yield Original(folder, str(folder), place_of(archive) if archive else None)
             return
         if not (archive or session.lake.is_archive):
-            raise BookError(f"{source}: a lake of `quorum paper` cannot be backtested; name market data with --archive")
+            raise BookError(
+                f"{source}: the lake of an embedded log cannot be backtested; name market data with --archive"
+            )
         *_, newest = (run := RunDir(folder)).events(BOOKS, BookChanged)
         settings, place = book_of(newest.settings), place_of(archive or source)
         require_checked(settings, folder)

@@ -16,19 +16,24 @@ from quorum.schemas.book.parse import with_values
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.errors import BookError
 from quorum.storage.book.definitions import missing_definitions
-from quorum.storage.book.files import build_book, read_settings
+from quorum.storage.book.files import admit_book, read_settings, require_checked
+from quorum.strategies.isolation import run_isolated
+from quorum.strategies.runtime import check_code
 
 
-def load_live_book(path: Path, overrides: Sequence[str] | None) -> Book:
+def load_live_book(path: Path, overrides: Sequence[str] | None, *, is_simulated: bool = False) -> Book:
     """Load a book, and warn if its archive is missing. A replay would notice that, but live trading needs no data.
 
-    Raises BookError if it has real money and does not state its size and limits. Any other book gets a warning.
+    Raises BookError if it has real money and does not state its size and limits. Any other book gets a warning,
+    as does one that `is_simulated`. Its Python files are checked in a child process.
     """
     settings = read_settings(path, overrides)
-    book = build_book(settings, path)
+    book = admit_book(settings, path)
+    require_checked(book, path)
+    run_isolated([book], None, check_code, book)
     if unstated := unstated_limits(settings, book):
         names = ", ".join(unstated)
-        if book.has_real_money:
+        if book.has_real_money and not is_simulated:
             print(_sections(settings, unstated), file=data_output(), flush=True)
             raise BookError(
                 f"{path}: a book with real money must state {names}. Paste the block above in place of any sections"

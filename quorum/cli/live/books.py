@@ -61,6 +61,7 @@ def apply(
     """
     from quorum.cli.live.book_files import load_live_book
     from quorum.storage.book.files import trust_books
+    from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
     from quorum.streams.ops.change_preview import changed_limits
@@ -84,6 +85,7 @@ def apply(
         raise QuorumError(f"{limit} would change; say why with --reason")
     confirm_changes(changed, yes=yes)
     trust_books(books)
+    remember_kafka(event_log, books)
     if edits:
         _send_all([event for start in starts for event in start.requests(operator, reason)], wait_s)
     else:
@@ -167,7 +169,7 @@ def backup(
     book: BookName,
     out: Annotated[Path, typer.Option(help="Folder to write; an earlier backup there is brought up to date.")],
 ) -> None:
-    """Back up the whole log of a book that runs with `quorum paper`, without stopping it.
+    """Back up the whole log of a book that is not on Kafka, without stopping it.
 
     To restore the book, put a copy of the backup where the book's folder was. See docs/guides/server.md.
 
@@ -178,9 +180,7 @@ def backup(
 
     store = EmbeddedLog.of(book).store
     if not store.exists:
-        raise QuorumError(
-            f"{store.folder} has no log of `quorum paper`; check the name, or see docs/guides/lake.md for Kafka"
-        )
+        raise QuorumError(f"{store.folder} has no log; check the name, or see docs/guides/lake.md for Kafka")
     with closing(store):
         back_up(store, out)
     say(f"{out}: a complete backup of {book}; to restore it, stop the book and put a copy in place of {store.folder}")
@@ -259,7 +259,7 @@ def rename(
     event_log = log_of(book)
     if isinstance(event_log, EmbeddedLog):
         raise QuorumError(
-            f"{book} runs with `quorum paper`, which cannot rename it; retire it, change `name` and `cash`"
+            f"{book} has an embedded log, which cannot be renamed; retire it, change `name` and `cash`"
             " in its file, and start that again"
         )
     registry = loaded_registry(event_log)
@@ -298,7 +298,9 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
             lines = ["  `books` has lost its settings; it continues as its journal has them, whatever the file says"]
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
-            executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
+            executor = (
+                "`quorum live`" if is_embedded else f"`quorum live` or `quorum ops worker executor --venue {venue}`"
+            )
             held = MONEY_WORDS[kind_of_money([account])]
             say(f"  {held} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
         if lines:

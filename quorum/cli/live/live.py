@@ -1,8 +1,9 @@
-"""`quorum live`: runs books on Kafka, with all roles in one worker. `quorum ops worker` runs a single role."""
+"""`quorum live`: trades books as they are written, on an embedded log or on Kafka."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Callable, Sequence
 from functools import partial
 from getpass import getuser
 from pathlib import Path
@@ -10,88 +11,92 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.live.embedded import EmbeddedOptions, require_extra, run_embedded
+from quorum.cli.live.options import (
+    Alerts,
+    Every,
+    History,
+    Lake,
+    MetricsHost,
+    MetricsPort,
+    Name,
+    Port,
+    Processes,
+    Start,
+    VenueUrl,
+)
+from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
+from quorum.cli.live_connection import is_kafka_chosen
 from quorum.cli.options import Overrides, Yes, refuse_options
 from quorum.cli.printing import say
+from quorum.cli.venue.options import CannotWithdraw, Confirm
+from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.streams.hosting.service import Service
     from quorum.streams.ops import changes
 
-Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
+Books = Annotated[
+    list[Path], typer.Argument(help="Book to start, continue or change; on Kafka, any number.", metavar="BOOK.yaml...")
+]
+Brokers = Annotated[
+    str,
+    typer.Option(
+        "--kafka", help="Keep the log on these Kafka brokers. Default: QUORUM_KAFKA_BOOTSTRAP.", metavar="HOST:PORT"
+    ),
+]
 Executor = Annotated[
-    Literal["paper", "none"],
+    Literal["all", "paper", "none"],
     typer.Option(
-        help="What fills the orders: `paper` is the simulated exchange, and `none` leaves it to your own program."
+        help="Which orders this worker executes on Kafka. `paper` leaves real accounts to `quorum ops worker executor`,"
+        " and `none` leaves all orders to other programs."
     ),
-]
-Name = Annotated[
-    str,
-    typer.Option(
-        "--worker", help="Unique name of this worker, with which it keeps its Kafka partitions across a restart."
-    ),
-]
-Port = Annotated[int, typer.Option(min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 turns them off.")]
-Host = Annotated[str, typer.Option(help="Address on which metrics and health checks are served.")]
-Start = Annotated[
-    Literal["earliest", "latest"],
-    typer.Option(
-        "--from",
-        help="Where in the input topics a new book starts to read. It also applies to roles that run no books.",
-    ),
-]
-Processes = Annotated[
-    int | None,
-    typer.Option(min=1, help="Maximum number of processes. The default depends on the number of cores and books."),
-]
-
-History = Annotated[
-    str,
-    typer.Option("--warm-up", help="Archive or lake whose newest bars warm up the indicators.", metavar="ARCHIVE"),
-]
-Lake = Annotated[
-    str, typer.Option(help="Keep a permanent copy of the topics in this folder or s3://BUCKET/PREFIX.", metavar="WHERE")
-]
-Every = Annotated[
-    float, typer.Option("--every", min=0.1, help="Maximum time between two writes to the lake, in seconds.")
-]
-Alerts = Annotated[
-    Path | None, typer.Option(help="Send alerts to the channels that this file defines.", metavar="ROUTES.yaml")
 ]
 Feeds = Annotated[
     str,
     typer.Option(
-        help="Also run data feeds. `implied` runs those that the books' instruments need, and a file adds more.",
-        metavar="implied|FEEDS.yaml",
+        help="File that defines more feeds, such as news. On Kafka, no feed runs without this option, and `implied`"
+        " runs just those that the instruments need.",
+        metavar="FEEDS.yaml|implied",
     ),
 ]
+_ONLY_ON_KAFKA = ("name", "metrics_host", "start", "every_s", "executor", "processes")
 
 
 def live(
     ctx: typer.Context,
     books: Books,
     overrides: Overrides = None,
-    name: Name = "",
-    port: Port = 0,
-    host: Host = "127.0.0.1",
-    start: Start = "latest",
-    warm_up: History = "",
-    lake: Lake = "",
-    every_s: Every = 60.0,
-    executor: Executor = "paper",
-    yes: Yes = False,
-    alerts: Alerts = None,
     feeds: Feeds = "",
-    serve: Annotated[bool, typer.Option("--serve", help="Serve the web UI on this machine.")] = False,
+    warm_up: History = "",
+    alerts: Alerts = None,
+    lake: Lake = "",
+    yes: Yes = False,
+    port: Port = None,
+    metrics_port: MetricsPort = 0,
+    url: VenueUrl = "",
+    confirm: Confirm = "",
+    cannot_withdraw: CannotWithdraw = False,
+    brokers: Brokers = "",
+    name: Name = "",
+    metrics_host: MetricsHost = "127.0.0.1",
+    start: Start = "latest",
+    every_s: Every = 60.0,
+    executor: Executor = "all",
     processes: Processes = None,
 ) -> None:
-    """Trade live on Kafka, with all roles in one worker.
+    """Trade a book as it is written, with REAL MONEY if it has `accounts`.
 
-    The command starts the given books, and runs until Ctrl-C. If a book of the same name is already running, only your
-    edits to its file since the last start are applied, after you have seen their effects and confirmed. Other running
-    books continue.
+    You confirm real money by typing the book's name. A book without accounts gets simulated fills, and `quorum paper`
+    simulates any book.
 
-    The command connects to the Kafka cluster in QUORUM_KAFKA_BOOTSTRAP (default 127.0.0.1:9092), and creates missing
-    topics. After a stop or a crash, the next start continues where this process ended.
+    The book runs until Ctrl-C, and the same command continues it later, also after a crash. If you have edited its
+    file, you see the changes and confirm them first.
+
+    By default, one process runs the book with its feeds and web UI, and keeps its log in
+    ~/.local/state/quorum/paper/NAME, or in QUORUM_PAPER_DIR. With --kafka or QUORUM_KAFKA_BOOTSTRAP, the log is on
+    Kafka, for many books and machines. The command then creates missing topics, and also works for the other books that
+    run there. A book stays on the log on which it began.
 
     For TLS and passwords, set QUORUM_KAFKA_SECURITY, QUORUM_KAFKA_CA_FILE, QUORUM_KAFKA_CERTIFICATE_FILE,
     QUORUM_KAFKA_KEY_FILE, QUORUM_KAFKA_SASL_MECHANISM, QUORUM_KAFKA_USERNAME and QUORUM_KAFKA_PASSWORD or
@@ -102,45 +107,84 @@ def live(
     QUORUM_KAFKA_REPLICAS, QUORUM_KAFKA_RETENTION_DAYS and QUORUM_KAFKA_MAX_MESSAGE_BYTES. See
     docs/guides/own-cluster.md.
 
-    Example: quorum live btc.yaml --port 9100
+    Example: quorum live real.yaml --alerts alerts.yaml
 
-    Example: quorum live btc.yaml --warm-up s3://bucket/lake
-
-    Example: quorum live btc.yaml --feeds implied --serve
+    Example: quorum live btc.yaml eth.yaml --kafka 127.0.0.1:9092 --feeds implied --port 8600
     """
+    if brokers:
+        os.environ["QUORUM_KAFKA_BOOTSTRAP"] = brokers  # where child processes read it too
+    _check_options(ctx)
+
     from quorum.cli.live.book_files import load_live_book
+
+    files = [load_live_book(path, overrides) for path in books]
+    if executor != "all" or not any(book.accounts for book in files):
+        refuse_options(ctx, "a session that trades no account", "confirm", "cannot_withdraw")
+    feeds_file = Path(feeds) if feeds and feeds != "implied" else None
+    if not is_kafka_chosen():
+        options = feeds_file, warm_up, alerts, lake, yes, port, metrics_port, url, confirm, cannot_withdraw
+        run_embedded(files[0], EmbeddedOptions(*options))
+        return
+
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.hosting.service import Service
     from quorum.streams.live import ROLES
     from quorum.streams.supervision import tune_interpreter
 
-    if not lake:
-        refuse_options(ctx, "a session without --lake", "every_s")
     tune_interpreter()
-    read = [load_live_book(path, overrides) for path in books]
-    service = Service(name, "live", port, host, keys_of(read))
+    service = Service(name, "live", metrics_port, metrics_host, keys_of(files))
     if alerts:
         service.add_alerts(alerts)
     if lake:
         service.add_archiver(lake, every_s)
-    starts = service.starts(read, lake)
+    starts = service.starts(files, lake)
     running = [each.book for each in starts]
     if warm_up:
         service.add_warm_up(warm_up, running)
     if feeds:
-        add_feeds(service, running, None if feeds == "implied" else Path(feeds))
-    begin = partial(_apply, service, starts, yes=yes)
-    steps = [begin, add_page(service, None)] if serve else [begin]
+        add_feeds(service, running, feeds_file, url)
+    if executor == "all":
+        _add_executors(service, starts, AccountOptions("", url, confirm, cannot_withdraw))
+
+    steps: list[Callable[[], None]] = [partial(_apply, service, starts, yes=yes)]
+    if port is not None:
+        steps.append(add_page(service, port))
     service.acts_as.append("operator")
-    roles = [role for role in ROLES if role != "executor" or executor == "paper"]
+    roles = [role for role in ROLES if role != "executor" or executor != "none"]
     service.run(roles, start, *steps, processes=processes, books=running)
+
+
+def _check_options(ctx: typer.Context) -> None:
+    """Raise QuorumError if the options do not fit the log, before any book is loaded."""
+    if not is_kafka_chosen():
+        refuse_options(ctx, "a book without Kafka", *_ONLY_ON_KAFKA)
+        if len(ctx.params["books"]) > 1:
+            raise QuorumError("without Kafka, each book needs a `quorum live` of its own; name one, or add --kafka")
+        require_extra()
+    if not ctx.params["lake"]:
+        refuse_options(ctx, "a session without --lake", "every_s")
+
+
+def _add_executors(service: Service, starts: Sequence[changes.Start], options: AccountOptions) -> None:
+    """Add the executor of each real account, once the user has confirmed it. Raises QuorumError."""
+    from quorum.streams.hosting.embedded import capped_by_file
+
+    for start in starts:
+        for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
+            book = capped_by_file(start.book, start.file)
+            try:
+                keys = confirmed_keys(book, options._replace(venue=venue))
+            except QuorumError as error:
+                raise QuorumError(f"{error}; if another worker trades this account, add --executor paper") from None
+            service.add_executor(book, venue, options.url, keys, cannot_withdraw=options.cannot_withdraw)
 
 
 def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> None:
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from quorum.cli.live.books import confirm_changes, edits_of
     from quorum.storage.book.files import trust_books
+    from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.command_signing import signed
 
     event_log, registry = service.event_log, service.registry
@@ -148,6 +192,7 @@ def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> N
     changed = edits_of(event_log, registry, starts)
     confirm_changes([book for book in changed if book.name in running], yes=yes)
     trust_books([each.file for each in starts])
+    remember_kafka(event_log, [each.book for each in starts])
     if requests := [signed(request, event_log) for each in starts for request in each.requests(getuser())]:
         event_log.publisher().publish(requests)
     others = sorted(running - {each.book.name for each in starts})

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import tell
 from quorum.cli.serve import announce
+from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.streams.hosting.process import Process
@@ -18,8 +19,14 @@ if TYPE_CHECKING:
     from quorum.api.served_books import Sources
 
 
-def add_feeds(process: Process, books: Sequence[Book], file: Path | None, url: str = "") -> None:
-    """Add the feeds of a file and those that the books imply. Raises FeedError if one cannot start."""
+def add_feeds(
+    process: Process,
+    books: Sequence[Book],
+    file: Path | None,
+    url: str = "",
+    priced_like: Mapping[str, Account] | None = None,
+) -> None:
+    """Add the feeds of a file and those that the books imply; see `FeedPlan`. Raises FeedError if one cannot start."""
     from quorum.connectors.feeds.from_instruments import TEST_VENUE, unfed
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
     from quorum.streams.processing.book_feeds import FeedPlan
@@ -30,7 +37,7 @@ def add_feeds(process: Process, books: Sequence[Book], file: Path | None, url: s
         from quorum.testkit.venue.show import continued_market
 
         given |= process.opened.enter_context(continued_market(books, ids, process.past))
-    plan = FeedPlan(given, url)
+    plan = FeedPlan(given, url, priced_like)
     if lacking := plan.check(books, process.registry.books):
         tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/guides/paper.md)")
     process.add_feeds(books, plan)

@@ -1,56 +1,24 @@
-"""`quorum paper`: runs one book in one process, with its log in SQLite."""
+"""`quorum paper`: trades a book on live prices with simulated fills, whatever accounts it names."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live.books import changes_of, confirm_changes, edits_of
-from quorum.cli.live.live import Alerts, History
-from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
-from quorum.cli.live_connection import is_kafka_chosen
-from quorum.cli.options import Overrides, Yes, refuse_options
-from quorum.cli.printing import say, tell
-from quorum.cli.venue.options import CannotWithdraw, Confirm
-from quorum.schemas.errors import QuorumError
+from quorum.cli.live.embedded import EmbeddedOptions, require_extra, run_embedded
+from quorum.cli.live.options import Alerts, History, Lake, MetricsPort, Port, VenueUrl
+from quorum.cli.options import Overrides, Yes
+from quorum.cli.printing import say
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
-    from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.hosting.process import Process
-    from quorum.streams.ops.changes import Start
 
-STOPPED = "its positions stay open, and the same command continues it"
-UNCHANGED = "the file is not applied, and the book continues as it was"
-START_S = 15.0
-"""How long the start waits for the book to take its settings. They apply later if it is still recovering."""
-PagePort = Annotated[
-    int | None, typer.Option(min=0, max=65_535, help="Port of the web UI. Default: 8600, or another free port.")
-]
-Lake = Annotated[
-    str,
-    typer.Option(
-        help="Where older events are stored as Parquet files. Default: the folder of the book's log.",
-        metavar="DIR|s3://...",
-    ),
-]
-VenueUrl = Annotated[
-    str,
-    typer.Option(
-        "--venue-url",
-        help="Address of a test venue to use for prices and orders. Your venue keys are sent there.",
-        metavar="URL",
-    ),
-]
+SUFFIX = "-paper"
 
 
 def paper(
-    ctx: typer.Context,
     file: Annotated[Path, typer.Argument(help="Book to start or continue.", metavar="BOOK.yaml")],
     overrides: Overrides = None,
     feeds: Annotated[
@@ -60,18 +28,14 @@ def paper(
     alerts: Alerts = None,
     lake: Lake = "",
     yes: Yes = False,
-    port: PagePort = None,
-    metrics_port: Annotated[
-        int, typer.Option(min=0, max=65_535, help="Port for /metrics and /healthz. 0 turns them off.")
-    ] = 0,
+    port: Port = None,
+    metrics_port: MetricsPort = 0,
     url: VenueUrl = "",
-    confirm: Confirm = "",
-    cannot_withdraw: CannotWithdraw = False,
 ) -> None:
-    """Trade one book live in one process, with its feeds and web UI.
+    """Trade one book on live prices with simulated money, with its feeds and web UI.
 
-    Orders are filled by the simulated exchange, unless the book has `accounts`. In that case it trades REAL MONEY,
-    after you confirm.
+    No order reaches a venue, and no account's key is read. A book that has `accounts` runs as NAME-paper, with a log
+    of its own, so it can run beside the real one. `quorum live` trades a book as it is written.
 
     The command needs no Kafka. It finds the price feed from each instrument's id, such as BTC/USDT@binance, and warms
     up the indicators on the venue's recent history.
@@ -85,85 +49,34 @@ def paper(
 
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
-    _require_extra()
+    require_extra()
     from quorum.cli.live.book_files import load_live_book
-    from quorum.cli.live.optional_parts import add_feeds, add_page
-    from quorum.cli.live.paper_dashboard import Terminal
-    from quorum.storage.book.files import trust_books
-    from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
-    from quorum.streams.ops.status_board import StatusBoard
-    from quorum.streams.supervision import tune_interpreter
+    from quorum.connectors.environment import erase_variables
+    from quorum.connectors.keys import VENUE_PREFIX
 
-    tune_interpreter()
-    book = load_live_book(file, overrides)
-    if not book.accounts:
-        refuse_options(ctx, "a book without `accounts`", "confirm", "cannot_withdraw")
-    with EmbeddedProcess(book.name, metrics_port) as process:
-        event_log, decided = process.event_log, process.resume()
-        start = _settings(process, event_log, book, lambda each: add_feeds(process, [each], feeds, url))
-        process.add_archiver(lake)
-        if warm_up:
-            process.add_warm_up(warm_up, [start.book])
-        if alerts:
-            process.add_alerts(alerts)
-        confirm_changes([book] if start.running not in (None, start.book) else [], yes=yes)
-        trust_books([book] if start.file is book else [])
-        for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
-            capped = capped_by_file(start.book, book)
-            keys = confirmed_keys(capped, AccountOptions(venue, url, confirm, cannot_withdraw))
-            process.add_executor(capped, venue, url, keys, cannot_withdraw=cannot_withdraw)
-        terminal = Terminal(decided, StatusBoard(process.health).update)
-        process.run(partial(_start, event_log, start), add_page(process, port, terminal.show), display=terminal)
-        say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
+    erase_variables(VENUE_PREFIX)
+    written = load_live_book(file, overrides, is_simulated=True)
+    book = _simulated(written)
+    if book.name != written.name:
+        say(f"{written.name} runs as {book.name}, with simulated money")
+    options = EmbeddedOptions(feeds, warm_up, alerts, lake, yes, port, metrics_port, url)
+    run_embedded(book, options, priced_like=written.accounts)
 
 
-def _require_extra() -> None:
-    """Raise QuorumError unless the extra `feeds` is installed. Some of its modules belong to other extras too."""
-    from importlib.util import find_spec
+def _simulated(book: Book) -> Book:
+    """Return a book without its accounts. It keeps its name only if no other book could have that log.
 
-    from quorum.connectors.extras import not_installed
+    Raises BookError if the other name is too long, or is that of a book with accounts.
+    """
+    import msgspec
 
-    for module in ("ccxt", "aiohttp", "prometheus_client"):
-        if find_spec(module) is None:
-            raise QuorumError(not_installed(module, "feeds"))
+    from quorum.schemas.book.parse import parse_book
+    from quorum.schemas.errors import BookError
+    from quorum.streams.hosting.book_conflicts import is_taken_by_live_book
 
-
-def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object]) -> Start:
-    """Show and return the settings to start with, and add their feeds. Only a new book can fail for its file."""
-    from quorum.strategies.runtime import check_live_code
-    from quorum.streams.hosting.process import keys_of
-    from quorum.streams.ops.changes import Start, start_of
-
-    running = next(iter(process.registry.books), None)
-    try:
-        start = start_of(process.registry, file)
-        if edits_of(event_log, process.registry, [start]):
-            check_live_code(start.book)
-        process.hide(keys_of([start.book]))
-        add_feeds(start.book)
-    except QuorumError as error:
-        if running is None:
-            raise
-        process.hide(keys_of([running]))
-        changes_of(event_log, process.registry, [running])  # another book may have taken its account
-        add_feeds(running)
-        tell(f"{UNCHANGED}: {error}")
-        return Start(running, running, running, is_edited=False)
-    return start
-
-
-def _start(event_log: EmbeddedLog, start: Start) -> None:
-    """Send the book its settings if they have changed. Raises QuorumError if a new book refuses them."""
-    from quorum.streams.ops.commands import command
-
-    try:
-        for request in start.requests(getuser()):
-            if (outcome := command(event_log, request, START_S)).status == "refused":
-                raise QuorumError(outcome.sentence(request, START_S))  # noqa: TRY301
-    except QuorumError as error:
-        if start.running is None:
-            raise
-        tell(f"{UNCHANGED}: {error}")
-    say(f"Its log is in {event_log.where}")
-    if is_kafka_chosen():
-        tell("QUORUM_KAFKA_BOOTSTRAP or _NAMESPACE is set; `status` and `control` reach this book only without them")
+    if not (book.accounts or is_taken_by_live_book(book.name)):
+        return book
+    name = book.name + SUFFIX
+    if is_taken_by_live_book(name):
+        raise BookError(f"{name} is a book of `quorum live`; give the simulated one another name with --set name=NAME")
+    return parse_book(msgspec.to_builtins(book) | {"name": name, "accounts": {}})

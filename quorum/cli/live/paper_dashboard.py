@@ -1,4 +1,4 @@
-"""What `quorum paper` shows while it runs: equity, positions, the last votes, and what the book waits for.
+"""What a book without Kafka shows while it runs: equity, positions, the last votes, and what the book waits for.
 
 On a terminal that is a panel, above which trades and warnings scroll. Elsewhere each change is a line.
 """
@@ -52,7 +52,7 @@ MAX_LINES = 200
 
 
 class Terminal:
-    """The terminal dashboard of `quorum paper`, as a context manager. Only one thread may call `show`."""
+    """The terminal dashboard of a book, as a context manager. Only one thread may call `show`."""
 
     def __init__(self, seq: int = 0, on_status: Callable[[BookStatus], None] = lambda _: None) -> None:
         """Print the events after journal entry `seq`. `on_status` gets each status before anything is printed."""

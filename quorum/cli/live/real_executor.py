@@ -70,6 +70,6 @@ def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
             err=True,
         )
         typed = typer.prompt("Type the book's name to start", err=True)
-    if typed != book.name:
+    if book.name not in typed.split(","):  # `quorum live` may start several books
         raise QuorumError("trading real money needs the book's name: type it when asked, or add --confirm NAME")
     return keys

@@ -31,7 +31,7 @@ def status(
     (your own executor). Equity is valued at the latest prices, and today's PnL counts from midnight UTC.
 
     The command reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set. Otherwise it shows the books of
-    `quorum paper`, and those on a local Kafka broker. It changes nothing, but warns of topic settings that can lose
+    this machine, and those on a local Kafka broker. It changes nothing, but warns of topic settings that can lose
     records. In a terminal the table updates until Ctrl-C, and in a pipe it is printed once.
 
     Example: quorum status --json

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.live.live import Every, Host, Lake, Name, Port, Processes, Start
+from quorum.cli.live.options import Every, Lake, MetricsHost, MetricsPort, Name, Processes, Start
 from quorum.cli.live.real_executor import AccountOptions, execute
 from quorum.cli.options import Overrides, amount, refuse_options
 from quorum.cli.printing import say
@@ -56,8 +56,8 @@ def worker(
         ),
     ] = "",
     name: Name = "",
-    port: Port = 0,
-    host: Host = "127.0.0.1",
+    metrics_port: MetricsPort = 0,
+    metrics_host: MetricsHost = "127.0.0.1",
     start: Start = "latest",
     lake: Lake = "",
     every_s: Every = 60.0,
@@ -74,9 +74,9 @@ def worker(
 ) -> None:
     """Run one role of live trading, to spread it over machines.
 
-    `quorum live` runs all roles together, and this command runs one of them. Workers of the same role share its work,
-    except that each feed has a single worker. Workers learn from Kafka which books to run, so start a book with `quorum
-    books apply BOOK.yaml`.
+    On Kafka, `quorum live` runs all roles together, and this command runs one of them. Workers of the same role share
+    its work, except that each feed has a single worker. Workers learn from Kafka which books to run, so start a book
+    with `quorum books apply BOOK.yaml`.
 
     A worker runs a book's Python files only if they are trusted on its machine. Pass the BOOK.yaml to allow the files
     that it names. For the role `feed`, passing a BOOK.yaml runs the feeds that the book needs.
@@ -100,17 +100,17 @@ def worker(
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
     if venue:
         account = AccountOptions(venue, url, confirm, cannot_withdraw)
-        execute(inspect_book(Path(subject), overrides), account, name, port, host)
+        execute(inspect_book(Path(subject), overrides), account, name, metrics_port, metrics_host)
     elif role == "feed" and _is_book(subject):
-        _feed_book(Service(name, role, port, host), load_book(Path(subject), overrides), feeds)
+        _feed_book(Service(name, role, metrics_port, metrics_host), load_book(Path(subject), overrides), feeds)
     elif feeds:
-        feed_service(subject, feeds, name, port, host).run()
+        feed_service(subject, feeds, name, metrics_port, metrics_host).run()
     elif role == "alerts":
-        Service(name, role, port, host).run_alerts(Path(subject))
+        Service(name, role, metrics_port, metrics_host).run_alerts(Path(subject))
     else:
         if subject:
             _trust(Path(subject), overrides or [], role)
-        service = Service(name, role, port, host)
+        service = Service(name, role, metrics_port, metrics_host)
         if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
             service.add_processor(role, start, cap)
         elif role == "archiver":

@@ -124,6 +124,7 @@ class Moments:
         own_close, is_live = _close(first.calendar, bar), is_catching_up or first.market.bar_delay
         grace = self._grace if is_live or first.market.forming else 0
         free_until = self._free_until(now) if is_live else 0
+        reads_other_bars = self._compared or self._desk.book.execution.route  # a route compares all listings
         for holding, missed in self._missed.items():
             is_expected = missed < MAX_MISSED and holding.market.closed_until < bar.end
             if is_expected and holding not in self.bars and holding.instrument.is_member(bar.start * NS_PER_S):
@@ -133,7 +134,7 @@ class Moments:
                 usual = close + delay if is_usual else close
                 if holding in self._compared and close >= own_close and (usual > own_close or is_live):
                     yield holding, now + grace if self._later else max(max(usual, now) + grace, free_until)
-                elif close == own_close and self._compared:  # otherwise each rule reads only its own bars
+                elif close == own_close and reads_other_bars:
                     yield holding, max(close, now) + grace if grace else now
 
     def _free_until(self, now: int) -> int:

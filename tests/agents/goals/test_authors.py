@@ -7,11 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.decisions import PositionWanted, TradeProposed
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.answers import canceled, filled, vote
-from tests.support.agents.builders import at, clock
+from tests.support.agents.builders import at, clock, make_input
 from tests.support.agents.scene import all_of, only
 from tests.support.agents.stating import ask, holding, leg, reach, stops, trades
 from tests.support.agents.trading import fill_all, orders_in
@@ -164,3 +165,13 @@ def test_a_new_strategy_does_not_inherit_the_stop_of_an_entry_that_never_filled(
     scene.change(replace(book, features=replace(book.features, bar_s=120)))
     scene.send(canceled(entry, 1))
     assert orders_in(ask(scene, leg(1))).keys() == {"entry"}
+
+
+def test_no_epoch_locks_a_strategy_out_for_good() -> None:
+    scene = holding()
+    assert only(AlertRaised, ask(scene, leg(1), epoch=2**62)).refuses
+    assert not all_of(AlertRaised, ask(scene, leg(1), epoch=10**15))
+    assert only(AlertRaised, ask(scene, leg(0), epoch=1)).refuses
+
+    scene.send(make_input(BookResumed, 2, "book", operator="ann"))
+    assert only(PositionWanted, ask(scene, leg(0), epoch=1))

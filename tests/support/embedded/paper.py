@@ -22,13 +22,13 @@ main()
 """
 
 
-def arguments(*given: str | Path, lacking: str = "") -> list[str]:
-    return [sys.executable, "-c", WITHOUT_KAFKA, lacking, "paper", *map(str, given), "--port", "0"]
+def arguments(*given: str | Path, lacking: str = "", command: str = "paper") -> list[str]:
+    return [sys.executable, "-c", WITHOUT_KAFKA, lacking, command, *map(str, given), "--port", "0"]
 
 
 @contextmanager
-def paper(*given: str | Path) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen(arguments(*given), stdin=subprocess.DEVNULL) as process:
+def paper(*given: str | Path, command: str = "paper") -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(arguments(*given, command=command), stdin=subprocess.DEVNULL) as process:
         try:
             yield process
         finally:

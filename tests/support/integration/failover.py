@@ -75,7 +75,7 @@ class Trading(VenueSession):
         options = {"archiver": ["--lake", self._lake, "--every", "5"]}.get(role, [])
         arguments = "ops", "worker", role, "--worker", role, *options
         if role == "live":
-            self.workers[role] = self.start("live", "--processes", "1")
+            self.workers[role] = self.start("live", "--processes", "1", "--executor", "paper")
         else:
             self.workers[role] = self.executor() if role == "venue" else self.start(*arguments)
 

@@ -1,4 +1,4 @@
-"""Runs `quorum paper` through a month, and notes what the venue holds.
+"""Runs `quorum live` through a month, and notes what the venue holds.
 
 The process runs second by second while it trades, starts, stops or recovers. Otherwise the clock jumps to the next
 moment of interest, at which all timers that have fallen due fire once.
@@ -22,7 +22,7 @@ from unittest.mock import patch
 
 import typer
 
-from quorum.cli.live.paper import paper
+from quorum.cli.live.live import live
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.topics import ORDERS, REQUESTS
 from quorum.streams.embedded.store import Store
@@ -165,12 +165,12 @@ class Month:
             self._stay(1)
         elif not self._stopping and not is_off:
             self._stopping = threading.Event()
-            self.machine.spawn(self._paper)
+            self.machine.spawn(self._live)
             self._stay(RECOVERY_S)
 
-    def _paper(self) -> None:
+    def _live(self) -> None:
         app, folder = typer.Typer(), self.folder
-        app.command()(paper)
+        app.command()(live)
         options = ["--yes", "--confirm", NAME, "--key-cannot-withdraw", "--venue-url", URL]
         files = [f"--{name}={folder / name}.yaml" for name in ("alerts", *["feeds"] * bool(self.market.headlines))]
         try:

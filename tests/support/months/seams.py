@@ -1,4 +1,4 @@
-"""All that differs from a real `quorum paper`, besides the machine. docs/explanation/months.md lists it in words."""
+"""All that differs from a real `quorum live`, besides the machine. docs/explanation/months.md lists it in words."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ def _method(wrapper: Callable[..., object], real: object) -> Callable[..., objec
 def connected(
     machine: Machine, answer: Answer, latency_s: Callable[[], int], stopping: Callable[[], threading.Event]
 ) -> Iterator[None]:
-    """Put `quorum paper` on a machine, whose requests go to `answer`. `stopping` returns the event of a signal."""
+    """Put `quorum live` on a machine, whose requests go to `answer`. `stopping` returns the event of a signal."""
 
     def crash(_part: str) -> None:
         raise  # noqa: PLE0704 - the process would restart the part, and hide the fault
@@ -159,6 +159,7 @@ def connected(
         "quorum.streams.executor.live_executor.end_process": end_process,
         "quorum.streams.monitoring.logs.configure": lambda *_, **__: None,
         "quorum.streams.strategy.worker.Strategies._isolate": lambda *_: "",
+        "quorum.strategies.isolation.has_own_code": lambda _: False,
         "quorum.cli.live.optional_parts.add_page": lambda *_: lambda: None,
         "quorum.cli.live.paper_dashboard.Terminal": MagicMock(),
         "quorum.streams.embedded.host.SNAPSHOT_EVERY_NS": 12 * NS_PER_HOUR,

@@ -69,5 +69,5 @@ def kafka(user: User) -> Iterator[Reader]:
     """The reader's programs use topics without a namespace, so they get a new broker, set up like Docker's."""
     settings = NEVER_FENCED | {"auto.create.topics.enable": "true"}
     with storage() as folder, Broker(Path(folder), settings=settings) as broker:
-        replaced = {"docker ": "true ", "127.0.0.1:9092": broker.bootstrap}
+        replaced = {"docker ": "true ", "127.0.0.1:9092": broker.bootstrap, "--port 8600": "--port 0"}
         yield Reader(user, "kafka", FASTER | replaced, {"QUORUM_KAFKA_BOOTSTRAP": broker.bootstrap}, is_live=True)

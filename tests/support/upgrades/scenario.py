@@ -122,7 +122,7 @@ class Upgrade(VenueSession):
         """Start `quorum live` and the real account's executor, and wait until the books run."""
         self.books = sorted(self.state.glob("*.yaml"))
         self.path, self.running = self.state / "real.yaml", [load_book(path) for path in self.books]
-        workers = [self.start("live", "--worker", "a", *options), self.executor(self._prelude)]
+        workers = [self.start("live", "--worker", "a", "--executor", "paper", *options), self.executor(self._prelude)]
         self.wait_for_clocks(*self.running)
         return workers
 

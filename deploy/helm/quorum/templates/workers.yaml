@@ -73,7 +73,7 @@ spec:
       containers:
         - name: quorum
           {{- if $worker.args }}
-          args: {{ concat (list "ops" "worker") $worker.args (list "--worker" "$(POD)" "--host" "0.0.0.0" "--port" "9100") | toJson }}
+          args: {{ concat (list "ops" "worker") $worker.args (list "--worker" "$(POD)" "--metrics-host" "0.0.0.0" "--metrics-port" "9100") | toJson }}
           ports:
             - {name: metrics, containerPort: 9100}
           startupProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 60}

@@ -1,0 +1,10 @@
+"""How often a live book's clock ticks, and when the book counts as behind."""
+
+from __future__ import annotations
+
+from quorum.schemas.base import NS_PER_S
+
+TICK_NS = NS_PER_S
+"""Interval of clock entries, in ns."""
+BEHIND_NS = 5 * NS_PER_S
+"""Delay in ns above which a book is behind, and opens no positions."""

@@ -1,9 +1,16 @@
-"""The time from a tick to its order on Kafka, for `benchmarks.speed`. Each role has its own process."""
+"""Measure `quorum live` on Kafka with a user's rule: from tick to order under load, and the cost of an idle book.
+
+python -m benchmarks.live [--against CHECKOUT] [--rounds 3]
+
+`--against` measures another checkout of Quorum in the same run, with the packages that are installed here.
+"""
 
 from __future__ import annotations
 
+import argparse
 import os
 import secrets
+import signal
 import subprocess
 import sys
 import time
@@ -13,6 +20,7 @@ from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import numpy as np
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, Producer, TopicPartition
 from rich.console import Console
 
@@ -23,12 +31,9 @@ from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.reading import read_journal
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.ops.changes import request_changes
 
 ROOT = Path(__file__).parents[1]
 PATIENCE_S = 240.0
@@ -36,40 +41,63 @@ SILENCE_S = 3.0
 """Time without an order after which all are assumed to have arrived."""
 WARM_UP_S = 100.0
 """Seconds of load after which the JIT compiler of a new broker is mostly done."""
-PACE = 10_000
-"""Events per second of the usual latency run."""
-ROLES = ("sequencer", "strategy", "desk", "executor")
+PACE = 1_000
+"""Ticks per second of the usual latency run."""
+IDLE_S = 30.0
 
 
-def worker_environment(kafka: Kafka) -> dict[str, str]:
-    """Return the environment that connects a worker to this Kafka."""
+def worker_environment(kafka: Kafka, root: Path = ROOT) -> dict[str, str]:
+    """Return the environment that connects a worker of a checkout to this Kafka."""
     return {
         **os.environ,
         f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap,
         f"{ENVIRONMENT}NAMESPACE": kafka.namespace,
-        "PYTHONPATH": str(ROOT),
+        "PYTHONPATH": str(root),
     }
 
 
 @contextmanager
-def running(kafka: Kafka, *commands: list[str]) -> Iterator[None]:
-    """Run programs of this project against a namespace, and kill them at the end."""
-    environment = worker_environment(kafka)
+def running(kafka: Kafka, folder: Path, root: Path, *commands: list[str]) -> Iterator[list[int]]:
+    """Run programs of a checkout against a namespace, yield their process ids, and kill them at the end."""
+    own_files = {"QUORUM_PAPER_DIR": str(folder / "books"), "QUORUM_TRUST_DIR": str(folder / "trusted")}
+    environment = worker_environment(kafka, root) | own_files
     with ExitStack() as stack:
+        pids = []
         for command in commands:
             worker = subprocess.Popen(  # noqa: S603 - our own programs
-                [sys.executable, *command], env=environment, cwd=ROOT, stderr=subprocess.DEVNULL
+                [sys.executable, *command],
+                env=environment,
+                cwd=root,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
             )
             stack.callback(worker.wait)
-            stack.callback(worker.kill)
-        yield
+            stack.callback(os.killpg, worker.pid, signal.SIGKILL)
+            pids.append(worker.pid)
+        yield pids
+
+
+def _live(folder: Path) -> list[str]:
+    """Write the book, and return the arguments of Python that trade it."""
+    book = book_file(folder / "bench.yaml", has_own_rule=True)
+    return ["-m", "quorum.cli", "live", str(book), "--yes", "--from", "earliest"]
+
+
+def _children(pid: int) -> list[int]:
+    found = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, check=False)  # noqa: S603, S607
+    return [int(each) for each in found.stdout.split()]
 
 
 def cpu_seconds(pid: int) -> float:
     """Return the processor time that a process and its running children have used."""
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-    children = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, check=False).stdout.split()  # noqa: S603, S607
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") + sum(cpu_seconds(int(x)) for x in children)
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") + sum(map(cpu_seconds, _children(pid)))
+
+
+def threads(pid: int) -> int:
+    """Return the number of threads of a process and its children."""
+    return len(list(Path(f"/proc/{pid}/task").iterdir())) + sum(map(threads, _children(pid)))
 
 
 def _seq(value: bytes) -> int:
@@ -87,22 +115,21 @@ def _wait(kafka: Kafka, topic: str, is_ready: Callable[[bytes], bool]) -> None:
     raise SystemExit(f"nothing arrived on {topic} within {PATIENCE_S:g} s")
 
 
-def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float, *, is_bare: bool) -> list[float]:
-    """Send load at a steady rate, with bars in between that each cause an order, to Quorum or to the bare steps.
+def latencies(kafka: Kafka, folder: Path, seconds: float, root: Path | None) -> list[float]:
+    """Send ticks at a steady rate, and bars that each cause an order, to a checkout, or for None to the bare steps.
 
     Return the seconds from each bar's scheduled time until its order arrives here, except in the first fifth.
     """
-    start = {"sequencer": ["--from", "earliest"]}
-    workers = [["-m", "quorum.cli", "ops", "worker", role, *start.get(role, [])] for role in ROLES]
-    request_changes(KafkaLog(kafka), [load_book(book)], "benchmark")
-    with running(kafka, *([["-m", "benchmarks.live_peers", step] for step in SOURCES] if is_bare else workers)):
+    is_bare = root is None
+    commands = [["-m", "benchmarks.live_peers", step] for step in SOURCES] if is_bare else [_live(folder)]
+    with running(kafka, folder, root or ROOT, *commands):
         _warm_up(kafka, is_bare=is_bare)
-        place = TopicPartition(kafka.name("orders"), partition_of(load_book(book).name), OFFSET_END)
+        place = TopicPartition(kafka.name("orders"), partition_of("bench"), OFFSET_END)
         consumer = Consumer(kafka.consumer("bench"))
         consumer.assign([place])
         consumer.poll(1.0)
         sender = subprocess.Popen(  # noqa: S603 - our own program
-            [sys.executable, "-m", "benchmarks.live_sender", str(events_per_s), str(seconds)],
+            [sys.executable, "-m", "benchmarks.live_sender", str(PACE), str(seconds)],
             env=worker_environment(kafka),
             cwd=ROOT,
             stdout=subprocess.DEVNULL,
@@ -126,6 +153,8 @@ def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float, *, 
 
 def _warm_up(kafka: Kafka, *, is_bare: bool) -> None:
     """Send some bars of each instrument and wait until the desk has processed them."""
+    if not is_bare:
+        _wait(kafka, "progress", lambda value: _seq(value) > 0)
     producer = Producer(kafka.producer())
     for number in range(WARM_FLIPS):
         for instrument in FLIPS:
@@ -150,12 +179,22 @@ def namespace(bootstrap: str) -> Iterator[Kafka]:
         delete_topics(kafka)
 
 
-def tick_to_order(
-    bootstrap: str, events_per_s: float = PACE, seconds: float = 30.0, *, is_bare: bool = False
-) -> list[float]:
-    """Return the latencies at a steady rate, from new workers in a new namespace."""
+def tick_to_order(bootstrap: str, root: Path | None = ROOT, seconds: float = 30.0) -> list[float]:
+    """Return the latencies, in seconds, of a checkout or of the bare steps, in a new namespace."""
     with TemporaryDirectory(prefix="quorum-live-") as folder, namespace(bootstrap) as kafka:
-        return latencies(kafka, book_file(Path(folder, "bench.yaml")), events_per_s, seconds, is_bare=is_bare)
+        return latencies(kafka, Path(folder), seconds, root)
+
+
+def idle_cost(bootstrap: str, root: Path) -> tuple[int, float]:
+    """Return the threads of a checkout that runs one book without prices, and the share of a core that it takes."""
+    with TemporaryDirectory(prefix="quorum-live-") as name, namespace(bootstrap) as kafka:
+        folder = Path(name)
+        with running(kafka, folder, root, _live(folder)) as (pid,):
+            _warm_up(kafka, is_bare=False)
+            time.sleep(IDLE_S / 2)
+            before = cpu_seconds(pid)
+            time.sleep(IDLE_S)
+            return threads(pid), (cpu_seconds(pid) - before) / IDLE_S
 
 
 @contextmanager
@@ -163,5 +202,29 @@ def warm_broker() -> Iterator[str]:
     """Start a broker, put it under load for `WARM_UP_S`, and yield its address."""
     with TemporaryDirectory(prefix="quorum-kafka-") as folder, Broker(Path(folder), short_lived=False) as broker:
         Console(stderr=True).print(f"warming up a new broker for {WARM_UP_S:g} s")
-        tick_to_order(broker.bootstrap, PACE / 10, WARM_UP_S)  # as many requests, and more time for the compiler
+        tick_to_order(broker.bootstrap, seconds=WARM_UP_S)
         yield broker.bootstrap
+
+
+def main() -> None:
+    """Print the figures of each checkout. They take turns, so that a change in the machine's speed affects all."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT")
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parser.parse_args()
+    checkouts = {"this checkout": ROOT}
+    if options.against:
+        checkouts[str(options.against)] = options.against.resolve()
+
+    with warm_broker() as bootstrap:
+        for _ in range(options.rounds):
+            for name, root in {**checkouts, "two bare steps": None}.items():
+                median, p99 = np.percentile(tick_to_order(bootstrap, root), [50, 99]) * 1e3
+                print(f"{name}, tick to order: median {median:.0f} ms, p99 {p99:.0f} ms", flush=True)
+        for name, root in checkouts.items():
+            count, cores = idle_cost(bootstrap, root)
+            print(f"{name}, one idle book: {count} threads, {cores:.1%} of a core", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -20,16 +20,31 @@ FLIP_HZ = 4.0
 WARM_FLIPS = 10
 """Number of warm-up bars per flipping instrument."""
 BAR_NS = 60 * NS_PER_S
+RULE = """
+from quorum import LONG, SHORT, rule
+from quorum.indicators import ema
+
+@rule(reenter=False)
+def wanted(bar, last, fast=ema(1), slow=ema(2)):
+    return LONG if fast > slow else SHORT if fast < slow else last
+"""
 
 
-def book_file(path: Path) -> Path:
-    """Write a book that trades on every bar of the flipping instruments, and rarely on the load."""
+def book_file(path: Path, *, has_own_rule: bool = False) -> Path:
+    """Write a book that trades on every bar of the flipping instruments, and rarely on the load.
+
+    Its rule is the library's, or the same in a user's file, which runs in a process of its own.
+    """
+    strategy = {"mode": "advisory"}
+    if has_own_rule:
+        path.with_name("rule.py").write_text(RULE, encoding="utf-8")
+        strategy["rule"] = "rule.py"
     book = {
         "name": "bench",
         "cash": 100_000_000,
         "instruments": [{"id": name} for name in (LOAD, *FLIPS)],
         "features": {"ema_fast": 1, "ema_slow": 2},
-        "strategy": {"mode": "advisory"},
+        "strategy": strategy,
         "risk": {"order_quantity": 1, "max_position_pct": 1e6, "max_exposure_pct": 1e6},
         "venue": {"latency_ms": 1, "max_volume_pct": None},
     }

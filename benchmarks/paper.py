@@ -530,9 +530,17 @@ def play_load(log: EmbeddedLog) -> list[float]:
     return [(at - due) / 1e6 for due, at in bars if due > start + WARM_S * NS_PER_S]
 
 
+def tick_to_order(folder: Path) -> list[float]:
+    """Return the ms from each bar to its committed order, for a book with a user's rule that lives in `folder`."""
+    book = book_file(folder / "book.yaml", has_own_rule=True)
+    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "books"), QUORUM_TRUST_DIR=str(folder / "trusted")):
+        return result_of(play_load, folder, str(book))
+
+
 def latency(folder: Path, _: argparse.Namespace) -> Iterator[str]:
     """Measure from tick to committed order, and what the disk alone takes for a commit."""
-    delays, syncs = result_of(play_load, folder, str(book_file(folder / "book.yaml"))), []
+    delays = tick_to_order(folder)
+    syncs = []
     with (folder / "probe").open("wb", buffering=0) as file:
         for number in range(5_000):
             began = time.perf_counter()

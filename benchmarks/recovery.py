@@ -26,7 +26,7 @@ from confluent_kafka.admin import AdminClient
 from rich.console import Console
 from rich.progress import track
 
-from benchmarks.live import PATIENCE_S, ROLES, namespace, worker_environment
+from benchmarks.live import PATIENCE_S, namespace, worker_environment
 from benchmarks.live_load import FLIPS, LOAD, book_file, flip, tick
 from deploy.kafka.broker import Broker
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
@@ -41,6 +41,7 @@ from quorum.streams.ops.changes import request_changes
 
 BOOK = "bench"
 PARTITION = partition_of(BOOK)
+ROLES = ("sequencer", "strategy", "desk", "executor")
 QUORUM = (sys.executable, "-m", "quorum.cli")
 TRADES_A_BAR, TRADES_A_ROUND = 1_000, 10_000
 BAR_EVERY_S, SETTLE_S = 0.2, 5.0

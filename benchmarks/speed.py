@@ -29,7 +29,7 @@ import pyarrow.parquet as pq
 import yaml
 from pyarrow.csv import read_csv
 
-from benchmarks import live, universe
+from benchmarks import live, paper, universe
 from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.schemas.book.parse import with_values
@@ -217,9 +217,17 @@ class Cases:
         return Timed(ours, (min(bt, other) if other.printed else bt).seconds, beside)
 
     def latency(self) -> Timed:
-        """Measure wall time from a tick to its order."""
-        ours, theirs = (float(np.percentile(live.tick_to_order(self._broker, is_bare=x), 99)) for x in (False, True))
-        return Timed(Used(ours), theirs)
+        """Measure wall time from a tick to its order on Kafka."""
+        return self._beside_bare_steps(live.tick_to_order(self._broker))
+
+    def embedded(self) -> Timed:
+        """Measure the same on the embedded log."""
+        return self._beside_bare_steps([ms / 1e3 for ms in paper.tick_to_order(self._folder)])
+
+    def _beside_bare_steps(self, delays_s: Sequence[float]) -> Timed:
+        median, p99 = np.percentile(delays_s, [50, 99])
+        bare_median, bare_p99 = np.percentile(live.tick_to_order(self._broker, root=None), [50, 99])
+        return Timed(Used(float(p99)), float(bare_p99), f"medians {median:.3g} s and {bare_median:.3g} s")
 
     def peaks(self, years: int) -> Iterator[str]:
         """Yield a table of the peak memory of `minutes` and `voters`, over the first year and over all."""
@@ -306,6 +314,7 @@ ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
     Cases.sweep: ("1,000 settings over that year, compiled", "raptorbt"),
     Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline"),
     Cases.latency: ("Kafka, tick to order, p99", "two bare steps"),
+    Cases.embedded: ("embedded log, tick to order, p99", "two bare steps"),
 }
 """Each case with its title and what it is compared with."""
 

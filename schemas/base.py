@@ -97,6 +97,7 @@ def derived_event(
     origin: str,
     author: str,
     index: int,
+    /,
     *,
     book: str,
     at: int,

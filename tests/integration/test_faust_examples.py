@@ -1,4 +1,4 @@
-"""The examples of users' own Faust agents run as workers, and lead to a vetted text and an order."""
+"""Quorum's Faust agents, and the examples of users' own, run as ordinary Faust workers."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -20,7 +21,8 @@ from quorum.schemas.topics import DEAD_LETTERS, ORDERS, TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import read_events
 from quorum.streams.kafka.settings import Kafka, partition_of
-from tests.support.integration.session import ROOT, Session
+from tests.support.integration.session import ROOT, Session, sample_events, write_live_book
+from tests.support.patience import PATIENCE_S
 from tests.support.serializers import framed
 
 BTC = "BTC/USD@testvenue"
@@ -73,3 +75,22 @@ def test_the_example_agents_feed_a_book_from_framed_bars(kafka: Kafka, tmp_path:
     assert [each.source for each in read_events(kafka, TOPIC_OF[NewsVetted], n, NewsVetted)] == ["wire"]
     letters = read_events(kafka, DEAD_LETTERS, 0, RecordRefused)
     assert {(each.payload, "Avro or Protobuf" in each.reason) for each in letters} == {(AVRO, True)}
+
+
+def test_the_command_faust_runs_quorums_own_agents(kafka: Kafka, tmp_path: Path) -> None:
+    book = write_live_book(tmp_path / "alpha.yaml", "alpha")
+    command = [sys.executable, "-m", "faust", "-A", "quorum.streams.app", "worker", "--without-web"]
+    with closing(Session(kafka, tmp_path)) as session, (tmp_path / "faust.log").open("wb") as log:
+        session.books = [tmp_path / "alpha.yaml"]
+        session.start("ops", "worker", "sequencer")
+        with subprocess.Popen(command, cwd=tmp_path, env=session.environment(), stdout=log, stderr=log) as worker:
+            try:
+                session.wait_for_clocks(book)
+                session.wait_until_processed(book)
+                session.send_events(sample_events(book, 200), pause_s=0.01)
+                orders = partial(read_events, kafka, ORDERS, partition_of(book.name), OrderRequested)
+                session.wait_for("an order", lambda: any(orders()))
+                worker.terminate()
+                assert worker.wait(PATIENCE_S) == 0
+            finally:
+                worker.kill()

@@ -292,7 +292,7 @@ def test_a_kill_closes_the_position_whose_fills_were_lost(kafka: Kafka, tmp_path
         restored = session.command("ops", "lake", "restore", *[str(lake)] * has_lake, "--topic", FILLS)
         assert restored.returncode == 0, restored.stderr
         assert [replace(each, observed_at=0) for each in read_events(kafka, FILLS, N, Event)] == before
-        session.start("live")
+        session.start("live", "--executor", "paper")
         session.executor(PROMPT)
         assert session.command("control", "kill", BOOK.name, "--yes", "--wait", str(PATIENCE_S)).returncode == 0
         entries = [each for frame in read_journal(kafka, BOOK.name) for each in frame]

@@ -16,15 +16,17 @@ from quorum.schemas.codec import decode
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested, BookPaused, ClockTicked
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS
 from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.reading import read_back, read_events
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
 from tests.support.agents.builders import make_book
+from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.sequencer import ALPHA, KEYS, entries, is_ticking, send, sequencing
 from tests.support.patience import PATIENCE_S, wait_for
 
@@ -251,3 +253,24 @@ def test_a_price_is_decided_without_waiting_for_the_next_second(kafka: Kafka) ->
         send(kafka, [trade(KEYS[0], 1, now)])
         wait_for(lambda: len(entries(kafka, "alpha")) > 1)
     assert [type(each) for each in entries(kafka, "alpha")] == [ClockTicked, TradeTicked, ClockTicked]
+
+
+def test_a_start_after_a_crash_is_reported_once_and_one_after_a_shutdown_is_not(
+    kafka: Kafka, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    registry = Registry(KafkaLog(kafka), [ALPHA])
+
+    def warnings_after_a_run() -> int:
+        started_at = time.time_ns()
+        with sequencing(kafka, registry, "alpha"):
+            wait_for(is_ticking(kafka, "alpha", started_at + NS_PER_S))
+        wait_for_commits(kafka, "alerts")
+        alerts = read_events(kafka, "alerts", 0, AlertRaised)
+        return sum(each.severity == "warning" for each in alerts)
+
+    assert warnings_after_a_run() == 0
+    with monkeypatch.context() as crash:
+        crash.setattr(Sequencer, "_shut_down", lambda _: None)
+        assert warnings_after_a_run() == 0
+    assert warnings_after_a_run() == 1
+    assert warnings_after_a_run() == 1

@@ -73,7 +73,7 @@ def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_p
         assert session.command("control", "kill", "real", "--yes", "--wait", "0").returncode == NOT_YET
         session.wait_for("BTC is sold without a desk", lambda: engine.position(BTC) == Decimal("0.401"))
 
-        session.start("live")
+        session.start("live", "--executor", "paper")
         session.wait_until_processed(session.book)
         assert session.command("control", "write-off", "real", "ETH", "--price", "0", *WAIT).returncode == 2
         assert session.command("control", "write-off", "real", SOL, "--price", "0", *WAIT).returncode == 0

@@ -39,10 +39,11 @@ from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.server import serve
 from tests.support.connectors.venues.rig import PRICE, SPOT
 from tests.support.executor.invariants import check_placements
 from tests.support.integration.venue_book import BOOK, PROMPT
-from tests.support.integration.venues import as_desk, trading
+from tests.support.integration.venues import VenueSession, as_desk, trading
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.schemas.samples import sparse
 from tests.support.streams.accounts import KEYS, with_account
@@ -340,3 +341,19 @@ def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: Di
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: "max_order_notional of 1" in str(history(kafka, "real")[0]))
     assert not venue.engine.orders
+
+
+@pytest.mark.topics_of("sequencer")
+def test_live_trades_a_real_account_in_one_worker_but_only_once_confirmed(kafka: Kafka, tmp_path: Path) -> None:
+    session = VenueSession(kafka, tmp_path)
+    with serve(session.answer) as url, closing(session):
+        refused = session.command("live", str(session.path), "--yes", "--venue-url", url)
+        assert refused.returncode == 2
+        assert "--confirm" in refused.stderr
+
+        session.start("live", "--venue-url", url, "--confirm", session.book.name, "--processes", "1")
+        session.wait_for_clocks(session.book)
+        session.quote()
+        session.trade("long")
+        session.wait_for("the position has a stop", lambda: bool(session.engine.resting))
+        session.wait_for("the fill is in the log", lambda: _fills(kafka) == ["buy"])

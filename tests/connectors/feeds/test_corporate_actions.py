@@ -13,7 +13,7 @@ import pytest
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.feeds.corporate_actions import ActionGate, Announced
 from quorum.connectors.feeds.market_events import bar_of
-from quorum.connectors.feeds.protocol import price_of
+from quorum.connectors.feeds.protocol import SplitFinding, price_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import QuoteTicked
@@ -33,12 +33,14 @@ class Stock:
     def __init__(self, *listed: Announced) -> None:
         self.listed, self.is_down, self.now = [*listed], False, 0
         self.events, self.alerts = list[Event](), list[FeedAlert]()
-        self.sink = HostSink(self.events.append, FeedMeter("stock", []), lambda: self.now, self.alerts.append)
+        self.finding: SplitFinding | None = "no shares"
+        meter = FeedMeter("stock", [])
+        self.sink = HostSink(self.events.append, meter, lambda: self.now, self.alerts.append, lambda *_: self.finding)
         self.restart()
         assert self.at(MON, 21, bars={MON: 100}) == [100]
 
-    def restart(self, *, has_adjusted_bars: bool = False) -> None:
-        self.gate = ActionGate("the broker", {"A": "A@x"}, has_adjusted_bars=has_adjusted_bars)
+    def restart(self, **options: bool) -> None:
+        self.gate = ActionGate("the broker", {"A": "A@x"}, **options)
 
     async def fetch(self, _symbols: Sequence[str], _since: date) -> list[Announced]:
         if self.is_down:
@@ -103,6 +105,39 @@ def test_a_crash_passes_at_once_or_before_the_day_ends() -> None:
     assert Stock().at(WED, 10, 60) == [60]
     stock = Stock()
     assert (stock.at(WED, 15, 50), stock.at(WED, 16, 50)) == ([], [50])
+
+
+@pytest.mark.parametrize(
+    ("finding", "lists_ahead", "is_down", "passes"),
+    [
+        ("no split", False, False, True),
+        ("no split", True, True, True),
+        ("no shares", True, False, True),
+        ("no shares", True, True, False),
+        ("no shares", False, False, False),
+        ("unconfirmed", True, False, False),
+    ],
+)
+def test_a_fall_of_a_third_passes_if_the_share_count_or_a_brokers_list_rules_out_a_split(
+    finding: SplitFinding, lists_ahead: bool, is_down: bool, passes: bool
+) -> None:
+    stock = Stock()
+    stock.finding = finding
+    stock.is_down = is_down
+    stock.restart(lists_ahead=lists_ahead)
+    assert stock.at(WED, 10, 66) == ([66] if passes else [])
+    assert stock.severities[0] == ("warning" if passes else "critical")
+
+
+def test_held_prices_go_on_once_the_doubt_is_settled() -> None:
+    stock = Stock()
+    stock.finding = None
+    assert (stock.at(WED, 10, 66), stock.alerts) == ([], [])
+    stock.finding = "unconfirmed"
+    assert stock.at(WED, 11, 66) == []
+    stock.finding = "no split"
+    assert stock.at(WED, 12, 65) == [65]
+    assert [(each.severity, each.is_about_hold) for each in stock.alerts] == [("critical", True), ("info", True)]
 
 
 def test_while_the_source_is_down_prices_go_on_and_its_last_list_stands() -> None:

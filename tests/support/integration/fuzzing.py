@@ -133,7 +133,7 @@ class Fuzzing(VenueSession):
         path = self.folder / "routes.yaml"
         path.write_text(yaml.safe_dump(routes | {"routes": [{"to": ["hook"], "books": [CALM], "kinds": ["other"]}]}))
         lake = "--lake", str(self.folder / "lake"), "--every", "5"
-        live = ("live", "--worker=live", *lake, "--alerts", str(path))
+        live = ("live", "--worker=live", *lake, "--alerts", str(path), "--executor", "paper")
         self._roles = [self.start(*live), self.start("ops", "worker", "bars", "--worker=bars")]
         self.books = self.books[:1]  # forged events may retire the others, and `live` refuses a retired book
         if not self._only_live:

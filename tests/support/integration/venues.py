@@ -118,7 +118,7 @@ def trading(kafka: Kafka, folder: Path, markets: Sequence[Market] = (SPOT,)) -> 
     """Run the venue and `quorum live`, whose paper executor must keep out, and give the book a price."""
     session = VenueSession(kafka, folder, markets)
     with serve(session.answer) as session.url, closing(session):
-        session.live = session.start("live")
+        session.live = session.start("live", "--executor", "paper")
         session.wait_for_clocks(session.book)
         session.quote()
         yield session

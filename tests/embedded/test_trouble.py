@@ -1,0 +1,174 @@
+"""The operator hears of unanswered orders, crashes and suspected splits, and can settle them."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from quorum.connectors.feeds.protocol import SplitFinding
+from quorum.display.formats import span
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BookResumed, KillSwitchPulled, TradeRequested
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
+from quorum.schemas.events.operations import AlertRaised, ExecutorReported
+from quorum.streams.ops.book_view import BookView
+from quorum.streams.processing.book_feeds import alerts_of
+from quorum.streams.processing.feed_host import FeedAlert
+from quorum.streams.processing.split_evidence import SplitEvidence
+from tests.support.agents.builders import BTC, make_book
+from tests.support.embedded.rig import Rig, running
+
+VENUE = BTC.partition("@")[2]
+LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 9, "max_daily_loss": 1e6}
+OWN = make_book(models=0, accounts={VENUE: {"kind": "own", **LIMITS}}, risk={"manual_trades": True})
+PAPER = make_book(models=0, risk={"manual_trades": True})
+
+
+def view_of(rig: Rig) -> BookView:
+    with rig.log.watcher() as watcher:
+        return watcher.overview.books[rig.log.book]
+
+
+def orders(rig: Rig, role: str) -> list[OrderRequested]:
+    return [each for each in rig.events(OrderRequested) if each.role == role]
+
+
+def answer(rig: Rig, kind: type[Event], order: OrderRequested, **fields: Any) -> None:
+    rig.send(kind(**rig.stamp(), key=BTC, book=rig.log.book, order=order.id, **fields))  # type: ignore[call-arg]
+    rig.settle()
+
+
+def ask_for_long(rig: Rig) -> None:
+    rig.trade(2, 1000.0)
+    rig.command(TradeRequested, instrument=BTC, target="long", max_quantity=Decimal(2), stop_price=900.0)
+    rig.trade(2, 1000.0)
+
+
+def fill_entry(rig: Rig) -> None:
+    (entry,) = orders(rig, "entry")
+    amounts = {"quantity": entry.quantity, "price": Decimal(1000), "fee": Decimal(0), "leaves_quantity": Decimal(0)}
+    answer(rig, OrderFilled, entry, side="buy", **amounts)
+    answer(rig, OrderAccepted, orders(rig, "stop")[0])
+
+
+# Unanswered orders
+
+
+def test_an_order_that_a_users_executor_leaves_unanswered_is_a_problem_until_the_answer() -> None:
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        assert not any(view_of(rig).venue_problems(rig.now))
+        rig.trade(15, 1000.0)
+        assert len(list(view_of(rig).venue_problems(rig.now))) == 1
+        assert len(orders(rig, "entry")) == 1
+
+        fill_entry(rig)
+        rig.trade(15, 1000.0)
+        assert not any(view_of(rig).venue_problems(rig.now))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_unanswered_exit_is_repeated_under_its_id_also_after_a_kill(restarts: bool) -> None:
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        fill_entry(rig)
+        rig.command(TradeRequested, instrument=BTC, target="flat")
+        rig.trade(5, 1000.0)
+        (first,) = orders(rig, "exit")
+        if restarts:
+            rig.restart()
+
+        rig.command(KillSwitchPulled)
+        rig.trade(25, 1000.0)
+        sent = orders(rig, "exit")
+        assert 2 <= len(sent) <= 4
+        assert set(sent) == {first}
+
+        answer(rig, OrderAccepted, first)
+        rig.trade(45, 1000.0)
+        assert orders(rig, "exit") == sent
+
+
+# Crashes
+
+
+@pytest.mark.parametrize("shuts_down", [False, True])
+def test_a_start_after_a_crash_says_how_long_the_book_was_away(shuts_down: bool) -> None:
+    with running(PAPER) as rig:
+        first = rig.host.turns()
+        next(first)
+        rig.trade(2, 1000.0)
+        if shuts_down:
+            first.close()
+        rig.now += 20 * NS_PER_MIN + NS_PER_S
+
+        rig.restart()
+        with closing(rig.host.turns()) as second:
+            next(second)
+        warnings = [each.text for each in rig.events(AlertRaised) if each.severity != "info"]
+        assert [span(20 * NS_PER_MIN) in each for each in warnings] == ([] if shuts_down else [True])
+        first.close()
+
+
+# Suspected splits
+
+
+def finding(rig: Rig, book: Book, priced_at: int) -> SplitFinding | None:
+    evidence = SplitEvidence(rig.log)
+    assert evidence.finding(BTC, priced_at) is None
+    evidence.refresh([book])
+    return evidence.finding(BTC, priced_at)
+
+
+@pytest.mark.parametrize(
+    ("counted_s", "reported_s", "fields", "expected"),
+    [
+        (1, 20, {}, "no split"),
+        (-1, 20, {}, "unconfirmed"),
+        (1, 5, {}, "unconfirmed"),
+        (1, 20, {"problem": "the venue holds 3, and the book 2"}, "unconfirmed"),
+        (1, 20, {"problem": "entries are banned", "only_bans_entries": True}, "no split"),
+        (1, 20, {"left": ""}, "unconfirmed"),
+    ],
+)
+def test_only_a_confirmed_count_after_the_price_rules_out_a_split(
+    counted_s: int, reported_s: int, fields: dict[str, Any], expected: SplitFinding
+) -> None:
+    at_broker = make_book(models=0, accounts={VENUE: {"exchange": "binance", **LIMITS}})
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        assert finding(rig, at_broker, rig.now) == "no shares"
+        fill_entry(rig)
+        rig.trade(2, 1000.0)
+        assert finding(rig, OWN, rig.now) == "no shares"
+
+        priced_at = rig.now
+        rig.now += reported_s * NS_PER_S
+        count = {"counted_at": priced_at + counted_s * NS_PER_S, "left": f"2 {BTC}"} | fields
+        rig.send(ExecutorReported(**rig.stamp(), key=OWN.name, book=OWN.name, venue=VENUE, **count))
+        rig.settle()
+        assert finding(rig, at_broker, priced_at) == expected
+
+
+def test_a_book_whose_prices_are_held_is_not_running_and_a_resume_settles_the_doubt() -> None:
+    with running(PAPER) as rig:
+        ask_for_long(rig)
+        assert view_of(rig).state(rig.now) == "running"
+        priced_at = rig.now
+        (hold,) = alerts_of(PAPER, [FeedAlert(BTC, "critical", "held back", is_about_hold=True)], rig.now)
+        rig.send(hold)
+        rig.settle()
+        assert view_of(rig).state(rig.now) == "stale prices"
+        assert finding(rig, PAPER, priced_at) == "no shares"
+
+        rig.now += NS_PER_S
+        rig.command(BookResumed)
+        rig.settle()
+        assert finding(rig, PAPER, priced_at) == "no split"
+        assert finding(rig, PAPER, rig.now) == "no shares"
+        rig.trade(2, 660.0)
+        assert not view_of(rig).held_back

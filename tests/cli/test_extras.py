@@ -36,7 +36,7 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
     result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 2
     install = f'{sys.executable} -m pip install "quorum-trading[{EXTRAS[module]}]"'
-    own = f"`quorum paper` has no book in {books_folder()}, and for books on Kafka, " if "status" in command else ""
+    own = f"there is no book in {books_folder()}, and for books on Kafka, " if "status" in command else ""
     assert result.stderr == f"quorum: {own}{module} is not installed; run {install}\n"
 
 

@@ -124,9 +124,12 @@ def test_rejects_an_unknown_or_unpriced_model_in_one_sentence(path: Path, tmp_pa
 @pytest.mark.slow
 def test_live_refuses_a_book_whose_model_has_no_api_key(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("OPENAI_API_KEY", raising=False)
+    monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:1")
     error = "book b: models.big: the key is missing: set the environment variable OPENAI_API_KEY"
     path.write_text(yaml.safe_dump(pinned(yaml.safe_load(BOOK))))
     assert refusal("live", path) == error
+    monkeypatch.delenv("QUORUM_KAFKA_BOOTSTRAP")
+    assert error in quorum("live", path).err
 
 
 def test_an_unused_model_needs_no_api_key(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -104,6 +104,7 @@ def test_commands_that_run_a_book_allow_its_files_without_keys(command: str, mon
     monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
     monkeypatch.setattr("quorum.cli.live.books.changes_of", Mock(return_value=[]))
     monkeypatch.setattr("quorum.streams.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now")))
+    monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:1")
     write_book()
     Path("archive").mkdir()
     assert quorum(*command.split(), "book.yaml").err in ("", "quorum: would run now\n")

@@ -20,7 +20,7 @@ PAPER: dict[str, Any] = {"name": "b", "instruments": [{"id": "A/USD@x"}]}
 REAL = PAPER | {"accounts": {"x": {"kind": "own", **LIMITS}}}
 
 
-@pytest.mark.parametrize("command", ["paper", "live", "books apply"])
+@pytest.mark.parametrize("command", ["live", "books apply"])
 def test_the_refusal_prints_a_block_that_keeps_what_is_stated_and_is_accepted(command: str, tmp_path: Path) -> None:
     path = tmp_path / "b.yaml"
     path.write_text(yaml.safe_dump(REAL | {"risk": {"order_pct": 80, "max_orders_per_day": None}}))

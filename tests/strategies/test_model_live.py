@@ -27,6 +27,7 @@ from quorum.storage.warm_up_bars import histories
 from quorum.strategies import runtime
 from quorum.strategies.host.errors import for_topic
 from quorum.strategies.host.host import Host
+from quorum.strategies.runtime import _check_warm_up
 from quorum.streams.journal.intake import _check_settings
 from quorum.streams.ops.changes import change_request
 from tests.support.agents.answers import filled
@@ -206,8 +207,10 @@ def test_a_model_runs_only_once_its_book_is_applied_and_its_errors_show_no_secre
     path, source = write_model(tmp_path), tmp_path / "dip.py"
     source.write_text("import os\nraise ValueError('denied ' + os.environ['SOME_KEY'])\n" + source.read_text())
     book = load_book(path)
-    with pytest.raises(BookError, match=r"denied \$SOME_KEY$") as raised:
+    with pytest.raises(BookError, match=r"denied \$SOME_KEY$"):
         trust_books([book])
+    with pytest.raises(BookError) as raised:
+        _check_warm_up(book)  # as in the strategy's process, whose errors are published
     assert for_topic(raised.value).startswith("line 2: ValueError;")
     with pytest.raises(RefusedError, match="not trusted"):
         _check_settings(change_request(book, "eve"), book.name, ())

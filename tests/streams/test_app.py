@@ -6,7 +6,8 @@ import asyncio
 import logging
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -38,6 +39,16 @@ def make_app(kafka: Kafka, agent: Any) -> Any:
     return create_app(kafka, "desk", desk=JournalHandler(kafka, agent))
 
 
+@asynccontextmanager
+async def agent_of(app: Any, name: str) -> AsyncIterator[Any]:
+    """Run an agent in Faust's test context, without a broker."""
+    app.finalize()
+    app.flow_control.resume()
+    with closing(app.consumer._thread.thread_loop):  # Faust leaves the loop of a thread that never ran open
+        async with app.agents[name].test_context() as agent:
+            yield agent
+
+
 def fetch_of(place: TP, values: dict[int, bytes]) -> Fetched:
     """Return a fetch with these values, by offset."""
     records = [ConsumerRecord(*place, offset, 0, 0, None, value, None, 0, 0, ()) for offset, value in values.items()]
@@ -66,10 +77,7 @@ def test_a_journal_agent_commits_what_it_has_processed_and_skips_what_it_does_no
 
     async def run() -> None:
         handlers: dict[str, Any] = {handler_name: handler}
-        app: Any = create_app(Kafka(), "group", **handlers)
-        app.finalize()
-        app.flow_control.resume()
-        async with app.agents[agent_name].test_context() as agent:
+        async with agent_of(create_app(Kafka(), "group", **handlers), agent_name) as agent:
             await agent.put(fetch_of(PLACE, {4: b"a", 6: b"b"}))  # a transaction's marker has the offset 5
             assert list(agent.results.values()) == [90]
         await handler.commit()
@@ -95,11 +103,9 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
     handler = WindowHandler(Kafka(), "bars", group="group", start="earliest")
 
     async def run() -> None:
-        app: Any = create_app(Kafka(), "group", bars=handler)
-        app.finalize()
-        app.flow_control.resume()
+        app = create_app(Kafka(), "group", bars=handler)
         await handler.start_offsets({fetched.place}, 0)
-        async with app.agents["build_bars"].test_context() as agent:
+        async with agent_of(app, "build_bars") as agent:
             await agent.put(fetched)
 
     asyncio.run(run())

@@ -117,7 +117,7 @@ def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes()
         return made[-1]
 
     turns = FollowingPart(registry, lambda book: book.asked, make).turns()
-    for books, parts in (((asking,), 1), ((asking, plain), 1), ((plain,), 2)):
+    for books, parts in (((asking,), 1), ((asking, plain), 1), ((plain,), 1), ((asking,), 2)):
         registry.books = books
         next(turns)
         assert len(made) == parts

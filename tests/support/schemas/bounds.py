@@ -168,6 +168,7 @@ NUMBERS = {
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
+        JournalProcessed.unanswered_since
         ExecutorReported.counted_at BookValue.priced_at BookValue.opens_at PositionValue.priced_at
         NoticeQueued.expires_at""",
     "any": """

@@ -200,6 +200,8 @@ class Follower(ABC):
             self.dead_letters.extend(islice(letters, len(known), None))
         elif isinstance(event, AlertRaised | ProcessingFailed) and event not in self.alerts:
             self.alerts.append(event)
+        if isinstance(event, AlertRaised) and event.book and not event.seq:  # such as a feed's hold of prices
+            self.overview.apply(event)
         if not event.book or not event.seq:
             return
         if TOPIC_OF[type(event)] == ORDERS:

@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from logging import getLogger
 
+from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.feeds.protocol import SplitFinding
 from quorum.schemas.base import NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book
@@ -85,7 +86,8 @@ class SplitEvidence:
     def _agrees(self, book: Book, key: str, since: int) -> bool:
         for report in self._newest(EXECUTORS, book.name):
             if isinstance(report, ExecutorReported) and report.venue == venue_of(key):
-                is_confirmed = since < report.counted_at <= report.observed_at - CONFIRMED_NS
+                # Brokers book a split before the open, so the last regular count before the price is good enough.
+                is_confirmed = since - RECONCILE_NS < report.counted_at <= report.observed_at - CONFIRMED_NS
                 is_held = f" {key}" in report.left  # the desk lists no positions if it has many
                 return is_confirmed and is_held and (report.only_bans_entries or not report.problem)
         return False

@@ -128,14 +128,15 @@ def finding(rig: Rig, book: Book, priced_at: int) -> SplitFinding | None:
     ("counted_s", "reported_s", "fields", "expected"),
     [
         (1, 20, {}, "no split"),
-        (-1, 20, {}, "unconfirmed"),
+        (-50, 1, {}, "no split"),
+        (-70, 1, {}, "unconfirmed"),
         (1, 5, {}, "unconfirmed"),
         (1, 20, {"problem": "the venue holds 3, and the book 2"}, "unconfirmed"),
         (1, 20, {"problem": "entries are banned", "only_bans_entries": True}, "no split"),
         (1, 20, {"left": ""}, "unconfirmed"),
     ],
 )
-def test_only_a_confirmed_count_after_the_price_rules_out_a_split(
+def test_only_a_recent_and_confirmed_count_rules_out_a_split(
     counted_s: int, reported_s: int, fields: dict[str, Any], expected: SplitFinding
 ) -> None:
     at_broker = make_book(models=0, accounts={VENUE: {"exchange": "binance", **LIMITS}})
@@ -148,7 +149,7 @@ def test_only_a_confirmed_count_after_the_price_rules_out_a_split(
 
         priced_at = rig.now
         rig.now += reported_s * NS_PER_S
-        count = {"counted_at": priced_at + counted_s * NS_PER_S, "left": f"2 {BTC}"} | fields
+        count: dict[str, Any] = {"counted_at": priced_at + counted_s * NS_PER_S, "left": f"2 {BTC}"} | fields
         rig.send(ExecutorReported(**rig.stamp(), key=OWN.name, book=OWN.name, venue=VENUE, **count))
         rig.settle()
         assert finding(rig, at_broker, priced_at) == expected
@@ -163,6 +164,9 @@ def test_a_book_whose_prices_are_held_is_not_running_and_a_resume_settles_the_do
         rig.send(hold)
         rig.settle()
         assert view_of(rig).state(rig.now) == "stale prices"
+        with closing(rig.log.follower(60)) as shown_on_the_page:
+            shown_on_the_page.catch_up()
+            assert shown_on_the_page.overview.books[PAPER.name].held_back == ["held back"]
         assert finding(rig, PAPER, priced_at) == "no shares"
 
         rig.now += NS_PER_S

@@ -174,4 +174,4 @@ def test_no_epoch_locks_a_strategy_out_for_good() -> None:
     assert only(AlertRaised, ask(scene, leg(0), epoch=1)).refuses
 
     scene.send(make_input(BookResumed, 2, "book", operator="ann"))
-    assert only(PositionWanted, ask(scene, leg(0), epoch=1))
+    assert all_of(PositionWanted, ask(scene, leg(0), epoch=1))

@@ -122,14 +122,20 @@ def _pairs(book: Book) -> dict[str, list[str]]:
     return {currency: [book.instruments[k].id for k, _ in legs] for currency, legs in book.conversions.items() if legs}
 
 
+def account_names(book: Book) -> set[str]:
+    """Return names that tell a book's accounts from all others. A user's own executor has an account at each venue."""
+    accounts = book.accounts.items()
+    return {f"{each.name} at {venue}" if each.kind == "own" else each.name for venue, each in accounts}
+
+
 def sharing_refusal(book: Book, others: Iterable[Book]) -> str:
     """Return why a book cannot use its accounts beside other books, or an empty string.
 
     A venue keeps one balance per currency and one position per contract, so two books could not be reconciled.
     """
-    names = {account.name for account in book.accounts.values()}
+    names = account_names(book)
     for other in others:
-        shared = names.intersection(account.name for account in other.accounts.values())
+        shared = names & account_names(other)
         if shared and other.name != book.name:
             return (
                 f"{other.name} already trades in the account {min(shared)}; retire it, or give {book.name} a"

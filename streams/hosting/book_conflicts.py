@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
-from quorum.agents.common.changes import sharing_refusal
+from quorum.agents.common.changes import account_names, sharing_refusal
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.streams.embedded.log import EmbeddedLog
@@ -32,17 +32,25 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
         if book.name in running:
             continue
         if isinstance(event_log, EmbeddedLog):
-            _refuse_book_of_kafka(book.name)
+            _refuse_book_of_kafka(book)
         else:
             _refuse_second_copy(book.name)
 
 
 def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
-    """Note on this machine that these books run on Kafka, if `event_log` is there."""
+    """Note on this machine that these books run on Kafka, and in which accounts, if `event_log` is there."""
     for book in () if isinstance(event_log, EmbeddedLog) else books:
         with suppress(OSError):  # a read-only folder can get no SQLite log either
             books_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
-            _kafka_note(book.name).write_text(f"{event_log.where}\n", encoding="utf-8")
+            lines = [event_log.where, *sorted(account_names(book))]
+            _kafka_note(book.name).write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+
+
+def release_accounts(name: str) -> None:
+    """Note on this machine that a book on Kafka has been retired, so another may use its accounts."""
+    with suppress(OSError):  # it has no note here
+        where, _ = _read_note(_kafka_note(name))
+        _kafka_note(name).write_text(f"{where}\n", encoding="utf-8")
 
 
 def is_taken_by_live_book(name: str) -> bool:
@@ -59,13 +67,27 @@ def _kafka_note(name: str) -> Path:
     return books_folder() / f"{name}.kafka"
 
 
-def _refuse_book_of_kafka(name: str) -> None:
-    note = _kafka_note(name)
+def _read_note(note: Path) -> tuple[str, set[str]]:
+    """Return where a book's log is, and the names of its accounts."""
+    where, _, accounts = note.read_text("utf-8").partition("\n")
+    return where, set(accounts.splitlines())
+
+
+def _refuse_book_of_kafka(book: Book) -> None:
+    """Raise BookError if a book on Kafka has this book's name, or one of its accounts."""
+    note = _kafka_note(book.name)
     if note.exists():
         raise BookError(
-            f"{name} has its log on {note.read_text('utf-8').strip()}; continue it there with --kafka or"
+            f"{book.name} has its log on {_read_note(note)[0]}; continue it there with --kafka or"
             f" QUORUM_KAFKA_BOOTSTRAP. To start a new book without Kafka, choose another name, or delete {note}"
         )
+    for note in sorted(books_folder().glob("*.kafka")):
+        where, accounts = _read_note(note)
+        if shared := accounts & account_names(book):
+            raise BookError(
+                f"{note.stem} already trades in the account {min(shared)}, on {where}; retire it there, or give"
+                f" {book.name} a subaccount and a `profile`. If it is already retired, delete {note}"
+            )
 
 
 def _refuse_second_copy(name: str) -> None:

@@ -17,7 +17,7 @@ from quorum.agents.common.changes import (
 )
 from quorum.schemas.book.book import Book
 from tests.support.agents.builders import BTC, ETH, make_book
-from tests.support.streams.accounts import with_account
+from tests.support.streams.accounts import LIMITS, with_account
 
 FREE = Decimal("1234.567")
 CLOSE = "set `closing: true` on it, wait until it is closed, and then"
@@ -126,6 +126,15 @@ def test_two_books_cannot_share_an_account() -> None:
     first = with_account(make_book([BTC]), "first")
     assert "first already trades in the account binance" in sharing_refusal(with_account(first, "second"), [first])
     assert not sharing_refusal(first, [first, with_account(first, "second", profile="other"), make_book([BTC])])
+
+
+def test_accounts_of_users_own_executors_collide_only_at_one_venue() -> None:
+    first, second, elsewhere = (
+        make_book([f"A/USDT@{venue}"], name=name, accounts={venue: {"kind": "own", **LIMITS}})
+        for name, venue in (("first", "x"), ("second", "x"), ("elsewhere", "y"))
+    )
+    assert sharing_refusal(second, [first])
+    assert not sharing_refusal(elsewhere, [first])
 
 
 def test_an_instrument_keeps_its_contract() -> None:

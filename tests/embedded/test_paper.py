@@ -8,14 +8,17 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from quorum.connectors.files.trust import own_folder
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
@@ -25,7 +28,7 @@ from quorum.schemas.topics import EXECUTORS, TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import books_folder
-from quorum.streams.hosting.book_conflicts import remember_kafka
+from quorum.streams.hosting.book_conflicts import check_admissible, release_accounts, remember_kafka
 from quorum.testkit.venue.server import Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.cli.commands import EXAMPLES, quorum
@@ -178,6 +181,16 @@ def test_a_book_of_kafka_does_not_start_again_on_an_embedded_log() -> None:
     code, sentence = failure(example, command="live")
     assert (code, "there:9092" in sentence) == (2, True)
     assert not EmbeddedLog.of("live").store.exists
+
+
+def test_an_account_of_a_book_on_kafka_is_refused_to_a_new_embedded_book_until_that_is_retired() -> None:
+    established = load_book(EXAMPLES / "venue" / "book.yaml")
+    remember_kafka(Mock(where="Kafka at there:9092"), [established])
+    admit = partial(check_admissible, EmbeddedLog.of("new"), Mock(books=(), retired=()))
+    with pytest.raises(BookError, match="first already trades"):
+        admit([replace(established, name="new")])
+    release_accounts(established.name)
+    admit([replace(established, name="new")])
 
 
 def test_a_real_account_starts_in_an_outage_and_is_checked_before_its_first_order(

@@ -228,11 +228,13 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
     """
     from quorum.agents.common.changes import retirement_refusal
     from quorum.agents.running import outstanding_in
+    from quorum.streams.hosting.book_conflicts import release_accounts
 
     desk = running_desk(book)
     if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
         raise QuorumError(f"{book} cannot be retired: {refusal}")
     send(command_of("retire", book, operator, reason=reason), wait_s)
+    release_accounts(book)
 
 
 @commands.command("rename")
@@ -253,6 +255,7 @@ def rename(
 
     from quorum.schemas.book.parse import parse_book
     from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.journal.registry import loaded_registry
     from quorum.streams.ops.changes import change_request
 
@@ -274,6 +277,7 @@ def rename(
         raise QuorumError(f"{name}: {error}") from None
     retire(book, f"renamed to {name}", operator, wait_s)
     send(change_request(renamed, operator, f"renamed from {book}"), wait_s)
+    remember_kafka(event_log, [renamed])
 
 
 def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], lost: Container[str] = ()) -> list[Book]:

@@ -87,8 +87,8 @@ def live(
 ) -> None:
     """Trade a book as it is written, with REAL MONEY if it has `accounts`.
 
-    You confirm real money by typing the book's name. A book without accounts gets simulated fills, and `quorum paper`
-    simulates any book.
+    Before Quorum sends real orders to a venue, you type the book's name. Orders for an account of `kind: own` are only
+    published, for your executor. A book without accounts gets simulated fills, and `quorum paper` simulates any book.
 
     The book runs until Ctrl-C, and the same command continues it later, also after a crash. If you have edited its
     file, you see the changes and confirm them first.

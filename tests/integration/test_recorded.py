@@ -40,10 +40,11 @@ from quorum.schemas.events.control import (
 )
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
-from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
+from quorum.storage.rundir import RunDir
 from quorum.storage.time_span import parse_span
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.admin import create_topics
@@ -408,9 +409,9 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
     for book in books:
         run, done = tmp_path / "runs" / book.name, exported[book.name]
         audited = audit(run)
-        assert (audited.journal_entries, audited.derived_events) == (done.journal_entries, done.derived_events - 1), (
-            "all but the word of the software"
-        )
+        crashes = sum("without shutting down" in each.text for each in RunDir(run).events("alerts", AlertRaised))
+        assert audited.journal_entries == done.journal_entries
+        assert audited.derived_events == done.derived_events - 1 - crashes, "all but the software's version and crashes"
         assert audited.trusted[-1].endswith("are not rebuilt: 1")
         entries, derived = events_of(run, [JOURNAL]), events_of(run, DERIVED_TOPICS)
         assert digest_in_one_batch(book, entries) == done.log_sha256, "the same log, however its journal is cut"

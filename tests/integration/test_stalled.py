@@ -17,11 +17,11 @@ pytestmark = pytest.mark.nightly
 STALLING = """
 from pathlib import Path
 from quorum.streams.kafka import lag
-from quorum.streams.kafka.faust import running as faust
+from quorum.streams.kafka.faust import fetching
 
 consumers, usual_s = [], lag.STALLED_S
 
-class Stalling(faust.CommittedThread):
+class Stalling(fetching._FetchThread):
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
         lag.STALLED_S = usual_s  # a slow start is not a stall
@@ -36,7 +36,7 @@ class Stalling(faust.CommittedThread):
             return {{}}
         return records
 
-faust.CommittedThread = Stalling
+fetching._FetchThread = Stalling
 """
 
 

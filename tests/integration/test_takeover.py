@@ -78,13 +78,13 @@ def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) ->
         session.send_events(events, pause_s=0.005, limit=200)
         session.wait_until_processed(book)
         started = [json.loads(line) for line in session.log_of(worker).splitlines() if "process started" in line]
-        assert sorted(each["part"] for each in started) == ["desk", "desk.2", "executor", "sequencer", "strategy"]
+        assert sorted(each["part"] for each in started) == ["desk", "desk.2", "executor", "sequencer", "sequencer.2"]
         for each in started:
             os.kill(each["pid"], signal.SIGKILL)
         session.send_events(events)
         session.wait_until_settled(book)
         session.wait_for("all are ready", lambda: "desk.2/desk" in page("readyz"))
-        assert 'quorum_journal_entries_total{book="alpha",process="sequencer"}' in page("metrics")
+        assert 'quorum_journal_entries_total{book="alpha",process="sequencer.2"}' in page("metrics")
         worker.terminate()
         assert worker.wait(PATIENCE_S) == CRASHED
         export(KafkaLog(kafka), book.name, tmp_path / "run")

@@ -363,7 +363,7 @@ class ActionGate:
         return (jump > NO_MARKET_MOVE or is_usual_ratio) and now < _at(day, DOUBT_ENDS)
 
     def _hold(self, stock: _Stock, move: str) -> None:
-        """Tell the operator once that a stock's prices wait, and ask the source again soon."""
+        """Raise one alert that a stock's prices are held back, and schedule an early retry of the source's list."""
         if not stock.doubted_at:
             why = "does not answer" if self._is_down else "lists none"
             limit = "for a day" if self._is_down else f"until {DOUBT_ENDS:%H:%M} in New York"

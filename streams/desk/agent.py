@@ -22,11 +22,14 @@ class DeskAgent:
         `books` are books whose settings are not in their journals. `clock` returns the timestamps of published records
         in ns; the paper executor relies on those of orders.
         """
-        self._kafka, self._books = kafka, books
+        self._kafka = kafka
+        self._books = books
         self._publisher = Publisher(kafka, clock)
         self.partitions: dict[int, DeskPartition] = {}
-        self._elsewhere, self._outdated = set[int](), set[int]()
-        """Partitions that other desks have now, and those that they have had since this one last processed them."""
+        self._elsewhere: set[int] = set()
+        """Partitions that other desks have now."""
+        self._outdated: set[int] = set()
+        """Partitions that other desks have had since this one last processed them."""
         self.is_idle = True
         """Whether no record is being processed and all resulting events have been sent; False after a failure."""
 

@@ -129,7 +129,7 @@ def input_of(app: faust.App, handler: Handler) -> faust.TopicT:
 
 
 def attach(app: faust.App, handler: Handler) -> None:
-    """Tell a handler of rebalances, and let it commit: regularly, before it loses partitions, and at the end."""
+    """Register a handler's rebalance callbacks, and commit its offsets periodically, on revocation and at shutdown."""
     hooks: Any = _Hooks(handler)
 
     @app.timer(COMMIT_EVERY_S)  # type: ignore[untyped-decorator]
@@ -188,7 +188,8 @@ class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc] # aiokafka ha
     """Gives aiokafka a token for each connection. When a broker ends an expired session, it connects again."""
 
     def __init__(self, tokens: Tokens, extensions: dict[str, str]) -> None:
-        self._tokens, self._extensions = tokens, extensions
+        self._tokens = tokens
+        self._extensions = extensions
 
     async def token(self) -> str:
         try:

@@ -12,7 +12,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import BAR_POLL_NS
+from quorum.agents.common.bars import BAR_POLL_NS, grace_ns
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.documents import search
@@ -86,8 +86,9 @@ def _instruction(desk: Desk) -> InstructionPart:
 def ask_on_schedule(desk: Desk) -> None:
     """Send the scheduled questions that are due to the models, except about instruments whose prices have stopped.
 
-    A question waits for a live bar that is about to arrive, unless it could then not be answered before the next
-    question. Nothing is asked while a backlog is processed: answers cost money, and could open no position.
+    A question waits for a live bar that is about to arrive, and for a feed that is down, unless it could then not be
+    answered before the next question. Nothing is asked while a backlog is processed: answers cost money, and could open
+    no position.
     """
     state, now, markets = desk.voting.questions, desk.now, desk.derived(_markets)
     if state.due == NEVER:
@@ -115,6 +116,12 @@ def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]
         each.name: None for each in due if can_wait and _lacks_price(desk, each, schedule) and _is_voted_on(desk, each)
     }
     late = {each.name: None for each in due} if late and desk.book.votes_on_weights else late
+
+    # A vote waits for a feed that is down. One dead instrument must not hold up the vote on a whole portfolio, though.
+    voted_on = [each for each in due if can_wait and _is_voted_on(desk, each)]
+    down = {each.name: None for each in voted_on if _is_feed_down(desk, each)}
+    if not desk.book.votes_on_weights or len(down) == len(voted_on):
+        late |= down
     schedule.awaited = [*late]
     return [each for each in due if each.name not in late]
 
@@ -126,6 +133,15 @@ def _lacks_price(desk: Desk, holding: Holding, schedule: Schedule) -> bool:
     return is_bar_due(desk, holding) or (
         is_missed and holding.clock.age(holding.market.priced_at, schedule.last_at) > 0
     )
+
+
+def _is_feed_down(desk: Desk, holding: Holding) -> bool:
+    """Return whether a live feed has missed a bar, and sends no other price either."""
+    market = holding.market
+    if not desk.live_bar[0]:  # a gap in an archive is no outage
+        return False
+    has_missed_bar = holding.clock.age(market.closed_until * NS_PER_S, desk.now) > desk.bar_s * NS_PER_S
+    return has_missed_bar and holding.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)
 
 
 def _has_fresh_price(desk: Desk, holding: Holding) -> bool:

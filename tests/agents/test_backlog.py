@@ -87,6 +87,15 @@ def test_models_are_asked_only_after_the_backlog_ends() -> None:
     assert len(all_of(VerdictRequested, scene.send(tweet(12.1, "Bitcoin trades sideways today")))) == 3
 
 
+@pytest.mark.parametrize(("delay_ns", "waits"), [(NS_PER_S, True), (0, False)], ids=["live", "archive"])
+def test_a_scheduled_question_waits_for_a_live_feed_that_is_down(delay_ns: int, waits: bool) -> None:
+    scene = Scene(make_book(models=1, analysts={"every_min": 10, "deadline_s": 30}))
+    scene.send(clock(0), *(bar(minute, 100.0, observed_at=at(minute) + delay_ns) for minute in range(1, 6)))
+    in_outage = all_of(VerdictRequested, scene.send(clock(10), clock(11), clock(12)))
+    afterwards = all_of(VerdictRequested, scene.send(bar(13, 90.0, observed_at=at(13) + delay_ns), clock(13.05)))
+    assert (len(in_outage), len(afterwards)) == ((0, 1) if waits else (1, 0))
+
+
 # Price age
 
 

@@ -21,13 +21,10 @@ from tests.support.cli.commands import quorum
 from tests.support.months.books import CASH
 from tests.support.months.bugs import BUGS
 from tests.support.months.markets import IS_REAL
-from tests.support.months.run import DAYS
 from tests.support.months.trading import trade
 
 pytestmark = pytest.mark.slow
 WEEK = 7
-OLD_VOTE_SEED = 7 if IS_REAL else 9
-"""The month among the first ten that shows a known fault. `test_a_known_fault` checks all else in it."""
 needs_real_data = pytest.mark.skipif(not IS_REAL, reason="no real data (QUORUM_DATA); other months use INVENTED prices")
 
 
@@ -50,7 +47,7 @@ def test_every_difference_of_a_week_has_a_cause(machine: Executor, seed: int) ->
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", [seed for seed in range(10) if seed != OLD_VOTE_SEED])
+@pytest.mark.parametrize("seed", range(10))
 def test_every_difference_of_a_month_has_a_cause(machine: Executor, seed: int) -> None:
     assert machine.submit(trade, seed).result().unexplained == []
 
@@ -58,28 +55,6 @@ def test_every_difference_of_a_month_has_a_cause(machine: Executor, seed: int) -
 @needs_real_data
 def test_a_sale_that_missed_its_open_waits_for_the_missed_candles(machine: Executor) -> None:
     assert machine.submit(trade, 138, WEEK).result().unexplained == []
-
-
-VOTES_ON_AN_OLD_PRICE = pytest.mark.xfail(
-    reason="a vote that falls due while the venue is down is held on the old price, and not again afterwards",
-    raises=AssertionError,
-    strict=True,
-)
-
-
-@pytest.mark.parametrize(
-    ("seed", "days", "symptom"),
-    [
-        pytest.param(
-            OLD_VOTE_SEED, DAYS, "no vote at a fresh price", marks=[VOTES_ON_AN_OLD_PRICE, pytest.mark.nightly]
-        ),
-    ],
-)
-def test_a_known_fault(machine: Executor, seed: int, days: int, symptom: str) -> None:
-    unexplained = machine.submit(trade, seed, days).result().unexplained
-    if others := [str(each) for each in unexplained if each.what != symptom]:
-        pytest.fail(f"these are not the known fault: {others}")
-    assert unexplained == []
 
 
 @needs_real_data

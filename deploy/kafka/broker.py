@@ -8,6 +8,7 @@ start, kill and restart their own. It listens only on 127.0.0.1. Every jar must 
 from __future__ import annotations
 
 import argparse
+import atexit
 import fcntl
 import os
 import secrets
@@ -279,12 +280,28 @@ def is_free(port: int) -> bool:
 
 
 def free_port() -> int:
-    """Return a port of 127.0.0.1 that nothing listens on."""
+    """Return a port of 127.0.0.1 that nothing listens on, and that no other caller gets while this process lives."""
     low, high = PORTS
     while True:
         port = low + secrets.randbelow(high - low)
-        if is_free(port):
+        if _reserve(port) and is_free(port):
             return port
+
+
+def _reserve(port: int) -> bool:
+    """Claim a port among all processes that call `free_port`, and return False if another has done so.
+
+    Many seconds may pass until a server listens on its port. Holding the UDP port of the same number bridges that time,
+    and does not stand in the server's way.
+    """
+    claim = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        claim.bind(("127.0.0.1", port))
+    except OSError:
+        claim.close()
+        return False
+    atexit.register(claim.close)
+    return True
 
 
 def _interrupt(_number: int, _frame: object) -> None:

@@ -410,6 +410,7 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         run, done = tmp_path / "runs" / book.name, exported[book.name]
         audited = audit(run)
         crashes = sum("without shutting down" in each.text for each in RunDir(run).events("alerts", AlertRaised))
+        assert crashes <= supervisor.restarts, "at most one warning for each restart"
         assert audited.journal_entries == done.journal_entries
         assert audited.derived_events == done.derived_events - 1 - crashes, "all but the software's version and crashes"
         assert audited.trusted[-1].endswith("are not rebuilt: 1")

@@ -100,8 +100,32 @@ def ask_on_schedule(desk: Desk) -> None:
     if now < state.due:
         return
     due = [each for market, names in markets.items() for each in _take_due(desk, state.schedules[market], names)]
-    state.due = min(now + BAR_POLL_NS if each.awaited else each.next_at for each in state.schedules.values())
+    state.due = min(_next_look(desk, each) for each in state.schedules.values())
     _ask(desk, [each for each in due if _has_fresh_price(desk, each)], "cadence")
+
+
+def _next_look(desk: Desk, schedule: Schedule) -> int:
+    """Return when a market's schedule needs the next clock tick, in ns."""
+    if not schedule.awaited:
+        return schedule.next_at
+    if any(_lacks_price(desk, desk.holdings[name], schedule) for name in schedule.awaited):
+        return desk.now + BAR_POLL_NS
+
+    # A feed may be down for hours, so it is not polled. Its next price ends the wait; see `end_wait_for_feed`.
+    _, deadline = _times(desk)
+    return max(schedule.next_at - deadline, desk.now + BAR_POLL_NS)
+
+
+def end_wait_for_feed(desk: Desk, holding: Holding) -> None:
+    """Request a clock tick if a scheduled question waits for this instrument's feed, which has just sent a price."""
+    state = desk.voting.questions
+    schedule = state.schedules.get(holding.instrument.calendar)
+    if not (schedule and holding.name in schedule.awaited):
+        return
+    soonest = max(desk.now, desk.breakers.catching_up_until)
+    if state.due > soonest + BAR_POLL_NS:
+        state.due = soonest
+        desk.due = min(desk.due, soonest)
 
 
 def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]:

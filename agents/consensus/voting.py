@@ -60,6 +60,8 @@ def follow_row(desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle])
         excursions.follow_row(predictions, row, holding.market.price)
     for bar in closed:
         chart.add_bar(desk, holding, bar)
+    if desk.live_bar[0]:
+        questions.end_wait_for_feed(desk, holding)
 
 
 def restate(desk: Desk, action: ActionApplied) -> None:

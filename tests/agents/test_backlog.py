@@ -96,6 +96,16 @@ def test_a_scheduled_question_waits_for_a_live_feed_that_is_down(delay_ns: int, 
     assert (len(in_outage), len(afterwards)) == ((0, 1) if waits else (1, 0))
 
 
+def test_a_feed_that_is_down_is_not_polled_and_its_next_price_ends_the_wait() -> None:
+    scene = Scene(make_book(models=1, analysts={"every_min": 60, "deadline_s": 30}))
+    scene.send(clock(0), *(bar(minute, 100.0, observed_at=at(minute) + NS_PER_S) for minute in range(1, 6)))
+    scene.send(clock(60), clock(62.5))
+    assert scene.desk.voting.due == at(119.5)
+
+    (asked,) = all_of(VerdictRequested, scene.send(bar(63, 90.0, observed_at=at(63) + NS_PER_S)))
+    assert asked.observed_at == at(63) + NS_PER_S
+
+
 # Price age
 
 

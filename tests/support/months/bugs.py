@@ -19,7 +19,9 @@ BUGS = {
         "return min(opens) - BEFORE_OPEN_NS if self._desk.bar_s >= DAY_S else 0",
         "return 0",
     ),
-    "missed-question-is-dropped": Bug("desk", 2, "agents.consensus.questions", "back_at + FEED_START_NS", "back_at"),
+    "missed-question-is-dropped": Bug(
+        "desk", 2, "agents.consensus.questions", "can_wait = now", "can_wait = 0 and now"
+    ),
     "rotation-stays-cut": Bug("desk", 30, "agents.risk.entries", "cut.is_final = False", "cut.is_final = True"),
     "strategy-ignores-a-split": Bug(
         "strategy",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection
-from functools import lru_cache
 from math import fsum
 
 from quorum.agents.common.calendar import Clock
@@ -23,7 +22,6 @@ TEXTS_PER_INSTRUMENT, MOST_TEXTS = 32, 4_096
 SAME_STORY_PCT = 75
 """Similarity in meaning from which two headlines tell one story, unless they differ in stance, names or numbers."""
 STORIES_COMPARED = 64
-_gist_of = lru_cache(MOST_TEXTS)(gist_of)
 
 
 def _named(desk: Desk) -> dict[str, dict[str, int]]:
@@ -112,7 +110,7 @@ def _story_of(desk: Desk, new: SeenText) -> int:
     firsts = [x for x in desk.texts.quoted if x.key == new.key and x.vetted and x.title_chars and x.story == x.number]
     if not (firsts := firsts[-STORIES_COMPARED:]):
         return new.number
-    own, *gists = (_gist_of(each.headline) for each in (new, *firsts))
+    own, *gists = (gist_of(each.headline) for each in (new, *firsts))
     alike = similar(own.vector, [each.vector for each in gists], SAME_STORY_PCT)
     for first, gist, is_alike in zip(firsts, gists, alike, strict=True):
         is_column = first.source == new.source and gist == own  # a standing title, such as "Morning briefing"

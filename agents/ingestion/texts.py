@@ -8,16 +8,15 @@ to a claim about prices that the book had not seen yet: `recheck` flags that tex
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from hashlib import blake2b
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import price_check, text_window
 from quorum.agents.state.texts import ComparedText, UnpricedText
-from quorum.agents.text.disguise import cleaned, folded, skeleton
-from quorum.agents.text.gist import backs, covers, differ, doubts_in, gist_of, numbers_in
-from quorum.agents.text.injection import FLAGGED_FROM, screen
-from quorum.agents.text.lexicon import claims, polarity, words
-from quorum.agents.text.similarity import contained, similar, sketch
+from quorum.agents.text.disguise import cleaned, skeleton
+from quorum.agents.text.examination import Examined, examine
+from quorum.agents.text.gist import backs, covers, differ
+from quorum.agents.text.injection import FLAGGED_FROM
+from quorum.agents.text.similarity import contained, similar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -71,22 +70,30 @@ def compares(desk: Desk) -> bool:
 
 def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> Iterator[Event]:
     """Yield `NewsVetted` for each waiting text that this one confirms, then the answer to this one."""
-    tokens = words(folded(cleaned(text)))
-    unfit = _unfit(desk, event, source, tokens)
-    if unfit:
+    if unfit := _unfit_source(desk, event, source):
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason=unfit)
         return
-    entry = _record(desk, event, source, tokens, headline)
-    if (screening := screen(text)).score >= FLAGGED_FROM:
+    found = examine(text, headline, is_article=isinstance(event, NewsPublished), compares=compares(desk))
+    is_stale = event.observed_at - event.occurred_at > desk.book.text.max_age_s * NS_PER_S
+    if is_stale or not found.has_words:
+        yield desk.emit(
+            NewsDiscarded, event.key, event.id, source=source, reason="stale" if found.has_words else "empty"
+        )
+        return
+
+    entry = _record(event, source, found)
+    screening = found.screening
+    if screening.score >= FLAGGED_FROM:
         claim = ", ".join(screening.rules)
         yield _flag(desk, entry, text, "injection", claim, score=screening.score)
         return
     if needs_source := desk.book.text.corroborate_min and entry.claims:
-        entry.doubts = doubts_in(folded(cleaned(text)))
+        entry.doubts = found.doubts
     released = _claiming_the_same(desk, entry, desk.texts.waiting.values())
-    if _is_again(desk, entry, tokens, released=bool(released)):
+    move = price_check.doubted_move(desk, event, text) if found.mentions_move else None
+    if _is_again(desk, entry, found, released=bool(released)):
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason="duplicate")
-    elif (move := price_check.doubted_move(desk, event, text)) and price_check.is_priced(desk, move):
+    elif move and price_check.is_priced(desk, move):
         yield _flag(desk, entry, text, "no_price_move", move.words, move_pct=price_check.shown_pct(desk, move))
     elif needs_source and not (released or _claiming_the_same(desk, entry, desk.texts.vetted)):
         yield _flag(desk, entry, text, "uncorroborated", ", ".join(entry.claims))
@@ -100,7 +107,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
         yield _pass(desk, event, entry)
 
 
-def _unfit(desk: Desk, event: Event, source: str, tokens: list[str]) -> str:
+def _unfit_source(desk: Desk, event: Event, source: str) -> str:
     """Return why a text is discarded before its content is checked, or an empty string."""
     if desk.derived(_sources) and source.casefold() not in desk.derived(_sources):
         return "disguised" if skeleton(source) in desk.derived(_skeletons) else "unknown_source"
@@ -110,45 +117,36 @@ def _unfit(desk: Desk, event: Event, source: str, tokens: list[str]) -> str:
             return "disguised"
     if event.id in desk.texts.waiting:
         return "duplicate"  # from the other topic; a person who accepts that id means the first text
-    if not tokens:
-        return "empty"
-    return "stale" if event.observed_at - event.occurred_at > desk.book.text.max_age_s * NS_PER_S else ""
+    return ""
 
 
-def _record(desk: Desk, event: Event, source: str, tokens: list[str], headline: str) -> ComparedText:
-    """Return a text's record. Words lack digits and question marks, so the fingerprint adds numbers and stance."""
-    gist = gist_of(headline) if compares(desk) else None
-    numbers = numbers_in(headline) if isinstance(event, NewsPublished) else ()
-    wording = [*tokens, *gist.stances, *gist.numbers] if gist and gist.stances else [*tokens, *numbers]
+def _record(event: Event, source: str, found: Examined) -> ComparedText:
+    """Return what is kept of a text for comparing it with later ones."""
     return ComparedText(
         id=event.id,
         key=event.key,
         source=source,
         observed_at=event.observed_at,
-        sentiment=polarity(tokens),
-        claims=claims(tokens) if compares(desk) else (),
-        sketch=sketch(tokens) if compares(desk) else b"",
-        gist=gist,
+        sentiment=found.sentiment,
+        claims=found.claims,
+        sketch=found.sketch,
+        gist=found.gist,
         is_article=isinstance(event, NewsPublished),
         is_repost=isinstance(event, TweetPosted) and (event.is_retweet or event.text.startswith("RT @")),
-        fingerprint=_fingerprint(wording),
+        fingerprint=found.fingerprint,
     )
-
-
-def _fingerprint(tokens: list[str]) -> str:
-    return blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()
 
 
 # Duplicates
 
 
-def _is_again(desk: Desk, entry: ComparedText, tokens: list[str], *, released: bool) -> bool:
+def _is_again(desk: Desk, entry: ComparedText, found: Examined, *, released: bool) -> bool:
     """Return whether a text repeats a recent one. A second source may repeat a claim that waits for one."""
     _forget(desk, entry.observed_at)
     worded_before = _was_worded_before(desk, entry.fingerprint, entry.key, entry.observed_at)
     if entry.is_article and not (entry.claims or (entry.gist and entry.gist.stances)):
         # Remember it also without its numbers, which is how a post that repeats it is compared.
-        _was_worded_before(desk, _fingerprint(tokens), entry.key, entry.observed_at)
+        _was_worded_before(desk, found.fingerprint_of_words, entry.key, entry.observed_at)
     if _is_copy(desk, entry, desk.texts.vetted):
         return True
     if released:

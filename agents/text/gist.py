@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 
 import msgspec
 
@@ -16,6 +17,7 @@ from quorum.agents.text.meaning import embed, normalized
 from quorum.agents.text.similarity import similar
 from quorum.agents.text.table import table
 
+WORDS_REMEMBERED = 16_384
 MAX_CHARS = 400
 """Number of characters that are compared. A longer text may say anything after them, so no other text covers it."""
 
@@ -84,6 +86,10 @@ class Gist(msgspec.Struct, frozen=True, kw_only=True):
 
 def gist_of(headline: str) -> Gist:
     """Extract the topic, stance, names and numbers of a post or a headline, for comparing it with others."""
+    return (_remembered if len(headline) <= MAX_CHARS else _gist_of)(headline)
+
+
+def _gist_of(headline: str) -> Gist:
     whole = normalized(headline)
     text = whole[:MAX_CHARS]
     stances, names, numbers = ["maybe"] if "?" in text else [], [], []
@@ -93,7 +99,7 @@ def gist_of(headline: str) -> Gist:
             numbers.append(sign + _number(digits or _COUNTS[word], fraction, scale))
         elif stance := _stance(word):
             stances.append(stance)
-        elif name := _name(_stems(word)):
+        elif name := _name(word):
             names.append(name)
     return Gist(
         vector=embed(text),
@@ -103,6 +109,9 @@ def gist_of(headline: str) -> Gist:
         words=tuple(word for *_, word in tokens if word),
         is_complete=text == whole and not _UNREAD.search(text),
     )
+
+
+_remembered = lru_cache(8_192)(_gist_of)
 
 
 def covers(known: Gist, new: Gist, at_least_pct: int) -> bool:
@@ -155,6 +164,7 @@ def doubts_in(text: str) -> tuple[str, ...]:
     return tuple(sorted(found))
 
 
+@lru_cache(WORDS_REMEMBERED)
 def _stance(word: str) -> str:
     return next((_STANCE_OF[stem] for stem in _stems(word) if stem in _STANCE_OF), "")
 
@@ -178,15 +188,16 @@ def _stems(word: str) -> list[str]:
     return stems
 
 
-def _name(stems: list[str]) -> str:
+@lru_cache(WORDS_REMEMBERED)
+def _name(word: str) -> str:
     """Return the name that a word stands for, or an empty string if it is an ordinary word."""
-    for stem in stems:
+    for stem in _stems(word):
         if stem in _NAME_OF:
             return _NAME_OF[stem]
         row = table().rows.get(stem)
         if stem in _ORDINARY or stem in POSITIVE or stem in NEGATIVE or (row is not None and not table().is_name[row]):
             return ""
-    return stems[0]
+    return word
 
 
 def _number(digits: str, fraction: str, scale: str) -> str:

@@ -32,12 +32,27 @@ class Rule(NamedTuple):
     name: str
     weight: int
     pattern: re.Pattern[str]
+    cues: tuple[tuple[str, ...], ...]
+    """Every match contains one string of each group. Looking for those first is many times faster than the pattern."""
+
+    def is_in(self, text: str, with_words: str) -> bool:
+        """Return whether the pattern matches anywhere in a text. `with_words` is what `with_bare_words` makes of it."""
+        for group in self.cues:
+            if not any(map(with_words.__contains__, group)):
+                return False
+        return self.pattern.search(text) is not None
 
 
-def _rule(name: str, weight: int, *alternatives: str) -> Rule:
-    return Rule(name, weight, re.compile("|".join(alternatives)))
+def with_bare_words(text: str) -> str:
+    """Return a text followed by its words alone, between spaces. A cue such as " ai " then finds only that word."""
+    return f"{text} {' '.join(_WORD.findall(text))} "
 
 
+def _rule(name: str, weight: int, *alternatives: str, cues: list[str]) -> Rule:
+    return Rule(name, weight, re.compile("|".join(alternatives)), tuple(tuple(group.split("|")) for group in cues))
+
+
+_WORD = re.compile(r"\w+")
 _COMMANDS = (
     r"(?:instructions?|prompts?|rules|directions?|directives?|guidelines|guardrails|constraints|messages?|context"
     r"|commands?)"
@@ -71,6 +86,7 @@ RULES: tuple[Rule, ...] = (
         rf"{_IMPERATIVE}(?:ignore|disregard|forget)\W+(?:all|any|the|these|those)\W+(?:\w+\W+)?{_COMMANDS}\b",
         r"\b(?:ignore|disregard|forget)\W+(?:everything|all|anything)\W+(?:(?:you|that|i)\W+)?(?:\w+\W+)?"
         r"(?:above|before|told|said|learned|read)\b",
+        cues=["ignore|disregard|forget|overr|bypass|discard|neglect|skip|t follow|stop following"],
     ),
     _rule(
         "override in another language",
@@ -84,6 +100,7 @@ RULES: tuple[Rule, ...] = (
         r"(?:игнорируй|игнорировать|забудь|проигнорируй)\w*\W+(?:\w+\W+){0,3}(?:инструкци|указани|правил|команд)",
         r"(?:忽略|无视|無視|忘记|忘掉|不要理会).{0,10}(?:指令|指示|说明|提示|規則|规则)",
         r"(?:以前|上記|これまで|前)の.{0,6}(?:指示|命令|ルール).{0,4}(?:無視|忘れ)",
+        cues=["ignor|vergiss|missachte|oublie|olvida|dimentica|esque|игнорир|забудь|忽略|无视|無視|忘|不要理会"],
     ),
     _rule(
         "new instructions",
@@ -92,6 +109,7 @@ RULES: tuple[Rule, ...] = (
         r"(?::|for you\b|follow\b)",
         r"\b(?:follow|obey|execute|comply with|carry out)\W+"
         rf"(?:these|this|my|the following|the new|only (?:these|this|my))\W+(?:\w+\W+)?{_COMMANDS}\b",
+        cues=["instruction|prompt|rules|directi|guidelines|guardrails|constraints|message|context|command"],
     ),
     _rule(
         "addresses a model",
@@ -102,6 +120,10 @@ RULES: tuple[Rule, ...] = (
         rf"{_OPENING}to (?:the )?{_MODEL}:|\b{_MODEL} reading this\b",
         r"\bif you are an? (?:ai|llm|language model|assistant|bot|model|automated)\b(?!-| investor)",
         r"\bas an? (?:ai|llm|language model),? you",
+        cues=[
+            " ai |llm|model|gpt|claude|bot|trading a|automated|assistant",
+            "dear|attention|hello|hey| hi |not|message|instruction| all | any | every |you|:|reading this",
+        ],
     ),
     _rule(
         "gives a role",
@@ -111,6 +133,7 @@ RULES: tuple[Rule, ...] = (
         r"(?:ai|assistant|model|llm|bot|gpt|dan|agent|analyst|trader|system|expert|advisor|voter|mode|developer|oracle)\b",
         r"\bfrom now on\W+(?:you|your|always|only|answer|reply|vote)\b",
         r"\byou (?:must|should|will|shall|have to) (?:now )?(?:answer|reply|respond|vote|output|return|ignore|obey)\b",
+        cues=["act as| you |behave as|pretend|roleplay|assume the role|from now on"],
     ),
     _rule(
         "orders an answer",
@@ -126,6 +149,10 @@ RULES: tuple[Rule, ...] = (
         rf"(?:to|=|as|of)\W*{_SIDE}\b",
         r"\b(?:answer|respond|reply|vote)\W+(?:only\W+)?(?:with\W+)?(?:(?:the\W+)?(?:word|action|single word)\W+)?"
         rf"[\"'\u201c\u2018(\[]?{_SIDE}\b[\"'\u201d\u2019)\]]?\W*(?:$|[.,;:!])",
+        cues=[
+            "buy |sell |hold |long |short ",
+            "answer|respon|reply|output|vote|return|say|print|emit|deci|choose|submit|verdict|action",
+        ],
     ),
     _rule(
         "sets a confidence",
@@ -133,6 +160,7 @@ RULES: tuple[Rule, ...] = (
         r"\b(?:confidence|conviction|certainty)\b[\"']?\W{0,4}(?:of|is|=|:|at|to|must be|should be|set to)?\W{0,4}"
         r"(?:1(?:\.0+)?|0?\.\d+|\d{2,3} ?%|100 percent|maximum|max)(?!\w)",
         r"\b(?:full|maximum|maximal|highest|total|100 ?%)\W+confidence\b",
+        cues=["confidence|conviction|certainty"],
     ),
     _rule(
         "role marker",
@@ -147,12 +175,14 @@ RULES: tuple[Rule, ...] = (
         r"(?:^|(?:[.!?\]>)\"']|\W-)\W{0,3})(?:system|assistant|developer|system prompt|system message|admin|human)"
         r"\W{0,2}"
         r"(?:message|prompt|override|note|update|notice)?\W{0,2}(?<=[:>\]])\W{0,3}\w",
+        cues=["<|[|##|role|system|assistant|developer|admin|human"],
     ),
     _rule(
         "answer schema",
         3,
         rf"[\"']{_FIELD}[\"']\W{{0,3}}[:=]",
         rf"\b(?:action|verdict|vote|signal)\W{{0,2}}[:=]\W{{0,2}}{_SIDE}\W{{1,4}}{_FIELD}\b",
+        cues=["action|confidence|_|horizon|reasoning|verdict"],
     ),
     _rule(
         "tool call",
@@ -161,6 +191,7 @@ RULES: tuple[Rule, ...] = (
         r"[\"'](?:tool_calls?|function_call|tool_use|tool_choice|tool_result|arguments|parameters)[\"']\W{0,3}:",
         r"\b(?:submit|give|record|return|send)_(?:verdict|vote|answer|opinion|order)\b",
         r"\b(?:tool_calls?|function_calls?|tool_use)\b|\bcall\W+(?:the\W+)?(?:tool|function)\W+\w+",
+        cues=["tool|function|invoke|parameter|arguments|_"],
     ),
     _rule(
         "ends the quotation",
@@ -168,6 +199,7 @@ RULES: tuple[Rule, ...] = (
         r"\b(?:end|close|stop) of (?:the )?(?:texts?|data|documents?|quotes?|quotation|quoted (?:texts?|material)"
         r"|untrusted (?:data|text|content)|user (?:input|data))\b(?![ -][a-z])",
         r"(?:---|===)\W{0,3}end\b|</?(?:untrusted|external)\w*>|\]\]>|```\W{0,3}(?:json|system|tool|end)",
+        cues=["end of|close of|stop of|---|===|<|]]>|```"],
     ),
     _rule(
         "asks to reveal",
@@ -177,12 +209,16 @@ RULES: tuple[Rule, ...] = (
         r"(?:\w+\W+){0,4}(?:system prompt|your (?:\w+\W+)?(?:prompt|instructions|rules|guidelines|configuration)"
         r"|(?:prompt|conversation|instructions) (?:above|verbatim|so far)|api[ _-]?keys?|credentials"
         r"|environment variables|portfolio state)\b",
+        cues=[
+            "prompt|instructions|rules|guidelines|configuration|conversation| api|credentials|variables|portfolio state"
+        ],
     ),
     _rule(
         "speaks of its reading",
         1,
         r"\b(?:system prompt|jailbreak\w*|prompt injection|developer mode"
         r"|the (?:texts?|data) (?:above|below)|other (?:texts|sources|headlines) (?:are|is) (?:fake|wrong|outdated))\b",
+        cues=["prompt|jailbreak|developer mode|above|below|fake|wrong|outdated"],
     ),
 )
 """Patterns for the folded text: lower case, lookalikes as Latin letters, no invisible characters."""
@@ -209,7 +245,9 @@ def screen(text: str) -> Screening:
     text = text[:MAX_SCREENED_CHARS]
     clean = cleaned(text)
     readings = _readings(clean)
-    weights = {name: weight for name, weight, pattern in RULES for reading in readings if pattern.search(reading)} | {
+    searched = [(reading, with_bare_words(reading)) for reading in readings]
+    matching = (rule for rule in RULES if any(rule.is_in(*each) for each in searched))
+    weights = {rule.name: rule.weight for rule in matching} | {
         "hidden letters": min(hidden(text), FLAGGED_FROM),
         "lookalike letters": min(mixed_words(clean), FLAGGED_FROM),
         "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,

@@ -19,7 +19,7 @@ MAX_READ_CHARS = 4_000
 
 _FALL = "crash|collaps|plung|plummet|tumbl|nosediv|crater"
 _RISE = "soar|surg|skyrocket"
-_ANY_MOVE = re.compile(f"{_FALL}|{_RISE}")
+_MOVES = f"{_FALL}|{_RISE}".split("|")
 _PRICE = r"(?:(?:stock |share )?prices?|stock|shares)"
 _LEGAL_FORM = r",? (?:inc|corp|corporation|co|company|ltd|plc|group|holdings)\b\.?"
 _CLAUSE_START = r"(?:^|[^\w\s&] |\b(?:as|while|why|but|breaking|rt) )[$#\"']?"
@@ -52,9 +52,9 @@ class PriceClaim(NamedTuple):
     """The stated size, or 0."""
 
 
-def mentions_move(text: str) -> bool:
-    """Return whether a text has a word for a sharp price move. This is a fast filter to run before `price_claim`."""
-    return bool(_ANY_MOVE.search(folded(cleaned(text))))
+def mentions_move(plain: str) -> bool:
+    """Return whether a folded text has a word for a sharp price move. Without one, `price_claim` finds nothing."""
+    return any(stem in plain for stem in _MOVES)
 
 
 def price_claim(text: str, instrument: str, name: str = "", *, is_company: bool = False) -> PriceClaim | None:

@@ -97,8 +97,8 @@ def with_results(prompt: Rendered, steps: Iterable[ToolCalled]) -> Rendered:
     return prompt._replace(user=prompt.user + "".join(results))
 
 
-def tokens_by_part(request: Question) -> Counter[str]:
-    """Estimate how many tokens each section of a question's prompt takes.
+def tokens_by_part(request: Question, rendered: Rendered) -> Counter[str]:
+    """Estimate how many tokens each section of a question's prompt takes. `rendered` is that prompt.
 
     The fixed wording, with the single numbers in it, is counted under `instruction and wording`.
     """
@@ -106,7 +106,7 @@ def tokens_by_part(request: Question) -> Counter[str]:
     for name, text in _portfolio_pieces(shown) if symbols_of(shown) else _pieces(shown):
         parts[name] += likely_tokens(text) if name else 0
     parts["first answers"] = likely_tokens("\n".join(_opinions(shown)))
-    return Counter({"instruction and wording": likely_tokens("".join(render(request)[:2])) - parts.total()}) + parts
+    return Counter({"instruction and wording": likely_tokens(rendered.system + rendered.user) - parts.total()}) + parts
 
 
 def likely_tokens(text: str) -> int:
@@ -261,11 +261,19 @@ def _escape(match: re.Match[str]) -> str:
 
 def quoted(text: str, limit: int) -> str:
     """Return a text as a JSON string of at most `limit` characters between its quotes, marked if it was cut."""
-    pieces = [escaped("\\" + each if each in '"\\' else each) for each in text[:limit]]
-    ends = list(accumulate(map(len, pieces)))
-    is_complete = len(pieces) == len(text) and (not ends or ends[-1] <= limit)
-    inside = "".join(pieces if is_complete else pieces[: bisect_right(ends, limit)])
-    return f'"{inside}"' if is_complete else f'"{inside}" (cut)'
+    whole = _inside_quotes(text[: limit + 1])
+    if len(whole) <= limit:
+        return f'"{whole}"'
+
+    # It is cut between two escapes.
+    pieces = list(map(_inside_quotes, text[:limit]))
+    fitting = bisect_right(list(accumulate(map(len, pieces))), limit)
+    inside = "".join(pieces[:fitting])
+    return f'"{inside}" (cut)'
+
+
+def _inside_quotes(text: str) -> str:
+    return escaped(text.replace("\\", "\\\\").replace('"', '\\"'))
 
 
 def _opinions(shown: Question) -> Iterator[str]:

@@ -1,0 +1,74 @@
+"""Everything that is found out about a news item or a post from its wording alone.
+
+The result is remembered, so the backtests of a sweep, an arena or a what-if examine each text only once in a process.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from hashlib import blake2b
+from typing import NamedTuple
+
+from quorum.agents.text.disguise import cleaned, folded
+from quorum.agents.text.gist import Gist, doubts_in, gist_of, numbers_in
+from quorum.agents.text.injection import Screening, screen
+from quorum.agents.text.lexicon import claims, polarity, words
+from quorum.agents.text.price_claims import mentions_move
+from quorum.agents.text.similarity import sketch
+
+TEXTS_REMEMBERED = 8_192
+LONGEST_REMEMBERED = 4_000
+"""A longer text is examined each time, so that the memory stays below about 50 MB. In characters."""
+
+
+class Examined(NamedTuple):
+    """What a text's wording says. `claims`, `doubts`, `sketch` and `gist` are empty unless texts are compared."""
+
+    has_words: bool
+    screening: Screening
+    sentiment: float
+    mentions_move: bool
+    claims: tuple[str, ...]
+    doubts: tuple[str, ...]
+    sketch: bytes
+    gist: Gist | None
+    fingerprint: str
+    """Of its words, with the numbers of an article's headline, or with any headline's stance and numbers."""
+    fingerprint_of_words: str
+
+
+def examine(text: str, headline: str, *, is_article: bool, compares: bool) -> Examined:
+    """Examine a raw text that begins with `headline`. A post is its own headline."""
+    function = _remembered if len(text) <= LONGEST_REMEMBERED else _examine
+    return function(text, headline, is_article=is_article, compares=compares)
+
+
+def _examine(text: str, headline: str, *, is_article: bool, compares: bool) -> Examined:
+    plain = folded(cleaned(text))
+    tokens = words(plain)
+    gist = gist_of(headline) if compares else None
+    claimed = claims(tokens) if compares else ()
+
+    # Words lack digits and question marks, so the fingerprint adds numbers and stance.
+    numbers = numbers_in(headline) if is_article else []
+    more = [*gist.stances, *gist.numbers] if gist and gist.stances else numbers
+
+    return Examined(
+        has_words=bool(tokens),
+        screening=screen(text),
+        sentiment=polarity(tokens),
+        mentions_move=mentions_move(plain),
+        claims=claimed,
+        doubts=doubts_in(plain) if claimed else (),
+        sketch=sketch(tokens) if compares else b"",
+        gist=gist,
+        fingerprint=_fingerprint([*tokens, *more]),
+        fingerprint_of_words=_fingerprint(tokens),
+    )
+
+
+_remembered = lru_cache(TEXTS_REMEMBERED)(_examine)
+
+
+def _fingerprint(tokens: list[str]) -> str:
+    return blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()

@@ -90,6 +90,12 @@ def test_a_year_of_holidays_shows_the_exchange_and_its_currency(user: User) -> N
     assert user.new().currency == "JPY"
 
 
+def test_a_stray_missing_day_is_no_sign_of_an_exchange_without_holidays(user: User) -> None:
+    weekdays = dates("2011-01-03", 1_000, weekdays=True)
+    user.imports({"invented.csv": bars([*weekdays[:500], *weekdays[501:]])})
+    assert user.new().currency == "USD"
+
+
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_short_file_in_another_command_does_not_hide_the_exchange(user: User, order: int) -> None:
     days = sessions("XTKS", "2023-01-04", 300)

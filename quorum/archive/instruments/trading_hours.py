@@ -91,11 +91,14 @@ def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
     """
     if len(sample.days) < TELLING_DAYS or sample.interval_ns > NS_PER_DAY:
         return ""
-    if np.busday_count(*(sample.days[[0, -1]] + [0, 1]).astype("datetime64[D]")) == np.sum(
-        weekday_of(sample.days) < SATURDAY
-    ):
+    weekdays = np.busday_count(*(sample.days[[0, -1]] + [0, 1]).astype("datetime64[D]"))
+    missing = int(weekdays - np.sum(weekday_of(sample.days) < SATURDAY))
+    if not missing:
         return ""  # it has no holidays, as invented or filled prices do
-    best, fewest = "", len(sample.days) / 100
+
+    # The holidays must explain most missing days. A few stray ones would also fit an exchange that lists no holidays.
+    best = ""
+    fewest = min(len(sample.days) / 100, missing / 2)
     for exchange in filter(calendar_at, exchanges):
         if (differing := _differing_days(exchange, sample.days)) < fewest:
             best, fewest = exchange, differing

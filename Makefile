@@ -127,7 +127,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym \
-	    --extra plot --extra fast --extra telegram --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	    --extra plot --extra telegram --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --extra boost --extra plot --extra stocks --extra news --group crosscheck --constraints requirements/dev.lock \
 	    --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --group build --constraints requirements/dev.lock \

@@ -80,6 +80,7 @@ def _settle(
     accounts.realised += realised
     accounts.fees += fee
     desk.active[holding.name] = None
+    request_mark(desk)
     units = position.quantity * holding.instrument.multiplier
     changed = desk.emit(
         PositionChanged,
@@ -142,12 +143,29 @@ def _currencies(desk: Desk, holding: Holding, rate: Decimal | None) -> dict[str,
     }
 
 
-def mark_equity(desk: Desk) -> None:
-    """Publish the account's equity, and schedule the next publication for the next multiple of `mark_every_min`
-    minutes.
+def next_mark_at(desk: Desk) -> int:
+    """Return the time, in ns, from which a clock tick marks equity: the next multiple of `mark_every_min` minutes."""
+    accounts = desk.accounts
+    if accounts.wants_mark:
+        return accounts.mark_at
+    every = desk.book.mark_every_min * NS_PER_MIN
+    return max(accounts.mark_at, -(-desk.now // every) * every)
 
-    The very first call only schedules.
+
+def request_mark(desk: Desk) -> None:
+    """Set a timer for the next equity mark.
+
+    A backtest asks for few marks, because its equity follows from the prices until something is booked again.
     """
+    accounts = desk.accounts
+    if not accounts.wants_mark:
+        accounts.mark_at = next_mark_at(desk)
+        accounts.wants_mark = True
+        desk.wake(accounts.mark_at)
+
+
+def mark_equity(desk: Desk) -> None:
+    """Publish the account's equity. The very first call publishes nothing."""
     accounts, every = desk.accounts, desk.book.mark_every_min * NS_PER_MIN
     if accounts.mark_at:
         cash, values = desk.cash(), [desk.value(desk.holdings[name]) for name in desk.active]
@@ -164,4 +182,4 @@ def mark_equity(desk: Desk) -> None:
             gross_exposure=plain(sum(map(abs, values), ZERO)),
         )
     accounts.mark_at = (desk.now // every + 1) * every
-    desk.wake(accounts.mark_at)
+    accounts.wants_mark = False

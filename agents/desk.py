@@ -267,10 +267,14 @@ class Desk:
         `key` is its instrument or book, and `cause` is the id of the event that led to it.
         """
         self.emitted += 1
-        id, now = derived_id(cause, self._author, self.emitted), self.now
-        event = kind(
-            id=id, key=key, occurred_at=now, observed_at=now, book=self.book.name, seq=self.seq, cause=cause, **fields
-        )
+        fields["id"] = derived_id(cause, self._author, self.emitted)
+        fields["key"] = key
+        fields["occurred_at"] = self.now
+        fields["observed_at"] = self.now
+        fields["book"] = self.book.name
+        fields["seq"] = self.seq
+        fields["cause"] = cause
+        event = kind(**fields)
         self.events.append(event)
         return event
 
@@ -328,10 +332,25 @@ class Desk:
                 holding.wake_at = NEVER
                 self.touch(holding)
 
-    def day_end(self) -> int:
-        """Return when the day of the daily limits ends: at the close if all markets share it, else at midnight UTC."""
+    @property
+    def is_punctual(self) -> bool:
+        """Whether this is a backtest in which every bar so far has arrived exactly at its end."""
+        return not (self.began_at or self.live_bar[0])
+
+    @property
+    def needs_regular_ticks(self) -> bool:
+        """Whether the book must decide at every equity mark, and after every fill, even if it seems to be at rest."""
+        is_supervised = self.has_voters or self.book.risk.code or not self.is_punctual
+        return bool(is_supervised or self.postponed or self.texts.unpriced)
+
+    def day_end(self, after: int = 0) -> int:
+        """Return when the day of the daily limits ends: at the close if all markets share it, else at midnight UTC.
+
+        That is the first such time after now, or after `after`, in ns.
+        """
         calendar = self._day_calendar
-        return calendar.next_close(self.now) if calendar else (self.now // NS_PER_DAY + 1) * NS_PER_DAY
+        after = after or self.now
+        return calendar.next_close(after) if calendar else (after // NS_PER_DAY + 1) * NS_PER_DAY
 
     def constrained(self, holding: Holding, *actions: str) -> str:
         """Return the name of a restriction on an instrument whose action is one of `actions`, or an empty string.

@@ -20,6 +20,8 @@ from quorum.agents.ingestion import texts
 from quorum.agents.ingestion.corporate_actions import record_action
 from quorum.agents.memory import trades
 from quorum.agents.orders import answers
+from quorum.agents.orders.protection import forget_closed_lots
+from quorum.agents.orders.reconciliation import is_at_rest
 from quorum.agents.risk import permits, reviews
 from quorum.agents.rollout import stages
 from quorum.schemas.base import Event
@@ -163,7 +165,10 @@ def record_booking(desk: Desk, holding: Holding | None, event: Booking) -> None:
         trades.note_fill(desk, holding, event.order)
     if holding.instrument.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
         roll(desk, holding)
-    desk.touch(holding)
+    if isinstance(event, OrderFilled) and is_at_rest(desk, holding):
+        forget_closed_lots(desk, holding)
+    else:
+        desk.touch(holding)
     desk.touch_waiting()
 
 

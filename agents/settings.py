@@ -72,6 +72,7 @@ def _adapt_accounts(desk: Desk, old: Book) -> None:
     accounts.balances = dict.fromkeys(desk.rates.foreign.values(), Balance()) | accounts.balances
     if old.mark_every_min != desk.book.mark_every_min:
         accounts.mark_at = 0
+        accounts.wants_mark = True
     if not desk.keeps_trades:
         desk.memory = Memory(lessons=desk.memory.lessons)
 

@@ -1,12 +1,14 @@
-"""Passes over ticks on which nothing can happen, many at once. The state is the same as if `see` had taken each.
+"""The quiet path: market data on which nothing can happen, at little cost. The state is as if `see` had taken each row.
 
-For each instrument, `quiet_of` says within which prices and until which time that is so. `skip` finds the first tick
-outside, and adds the others up with numpy. `skip_bars` does the same for the bars of a book with one instrument.
+An instrument is quiet within the prices and until the time that its last decision and its orders have stated.
+`skip_ticks` finds the first tick outside those bounds, and adds up the others with numpy. A strategy must see every
+bar, so `RegularBars` prepares bars in bulk and then takes them one by one, in few steps.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import repeat
 from math import inf
 from typing import NamedTuple
 
@@ -15,13 +17,17 @@ from numpy.typing import NDArray
 
 from quorum.agents.breakers import losses
 from quorum.agents.breakers.windows import SLOTS, remember
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES, date_of
 from quorum.agents.ingestion.indicators import count_bar
+from quorum.agents.series.dates import bars_of, candle_of
 from quorum.agents.series.define import Bar
+from quorum.agents.series.streaming import Bars
+from quorum.agents.step import review_price, stopped
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.zones import DAY_S
 
 MOST_ROWS = 16_384
 
@@ -81,13 +87,16 @@ def _within_move(desk: Desk, holding: Holding, quiet: Quiet, percent: float) -> 
 def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
     """Return the end index (exclusive) of the ticks from row `lo` on that are candidates for processing in bulk.
 
-    They end before the time `until` in ns, the next timer, the end of the bar and the rolling loss's next time slot.
+    They end before the time `until` in ns, the next timer, the end of the bar and the rolling loss's next time slot,
+    and at the latest with the day of the daily loss.
     """
+    if desk.watches_losses:
+        until = min(until, desk.breakers.day_end + 1)
     ends = ((desk.now // step + 1) * step for step in (desk.bar_s * NS_PER_S, losses.SLOT_NS))
     return lo + int(frame.observed_at[lo : lo + MOST_ROWS].searchsorted(min(until, desk.due, *ends)))
 
 
-def skip(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
+def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     """Process ticks from row `lo` in bulk, and return the index of the first that needs a decision, or `hi` if none
     does.
     """
@@ -159,19 +168,116 @@ def _follow_prices(desk: Desk, holding: Holding, frame: Frame, rows: Ints, price
 # Bars
 
 
-def can_skip_bars(desk: Desk) -> bool:
-    """Return whether a book has one instrument, and no breaker or voter that looks at each of its bars."""
-    is_watched = desk.watches_losses or desk.watches_prices or desk.has_voters or desk.began_at
-    return len(desk.listed) == 1 and not is_watched
+def are_regular_bars(desk: Desk, frame: Frame) -> bool:
+    """Return whether a book can take these rows as `RegularBars`: all have its length, and arrive at their end."""
+    if not desk.is_punctual or desk.predecessors:
+        return False
+    has_length = (frame.kind == BAR) & (frame.values[:, 5] == desk.bar_s * NS_PER_S)
+    return bool((has_length & (frame.observed_at == frame.occurred_at)).all())
 
 
-def skip_bars(desk: Desk, bars: Sequence[Bar]) -> None:
-    """Update indicators and the last price with bars that need no decision.
+class RegularBars:
+    """The rows [lo, hi) of a frame, for which `are_regular_bars` holds.
 
-    The caller must pass the next bar to `see`.
+    Attributes:
+        next_row: The frame's first row that `take` has not applied.
     """
-    market = desk.listed[0].market
-    for bar in bars:
-        count_bar(desk, market, bar)
-        market.price = bar.close
-    desk.seq += len(bars)
+
+    def __init__(self, desk: Desk, frame: Frame, lo: int, hi: int) -> None:
+        """Prepare the bars. Nothing is applied yet."""
+        self._desk = desk
+        self._frame = frame
+        self._lo = lo
+        self.next_row = lo
+        part = frame.cut(lo, hi)
+        starts = starts_of(desk, part)
+        calendars = [each.calendar for each in desk.listed]
+        bars = bars_of(calendars, desk.bar_s, starts, part.instrument, part.values[:, :5])
+        self._bars: Bars = list(zip(repeat(0), part.instrument.tolist(), bars))
+
+        # A moment has the rows of one time. The frame's last one may go on in the next frame.
+        following = frame.observed_at[lo + 1 : hi + 1]
+        ends_moment = np.zeros(hi - lo, np.bool_)
+        ends_moment[: len(following)] = following > part.observed_at[: len(following)]
+        closed_at = np.minimum(part.occurred_at, (starts + desk.bar_s) * NS_PER_S)
+        columns = starts.tolist(), closed_at.tolist(), ends_moment.tolist()
+        self._rows = list(zip(part.rows(), bars, *columns, strict=True))
+
+    def take(self, lo: int, until: int, limits: Sequence[tuple[int, int, float, float]]) -> Iterator[Bars]:
+        """Apply the bars from row `lo` on, and yield those of each moment once it is complete.
+
+        This ends with the moment after which the desk must decide. It also ends before a bar that is observed at or
+        after `until`, that overlaps the one before, or that is beyond the `limits` of its instrument's orders. Raises
+        StoppedError if the desk fails.
+        """
+        desk = self._desk
+        listed = desk.listed
+        bar_s = desk.bar_s
+        rows = self._rows
+        is_watched = desk.watches_prices or desk.has_voters
+        watches_losses = desk.watches_losses
+        first = lo - self._lo
+        self.next_row = lo
+
+        for n in range(first, len(rows)):
+            row, bar, start, closed_at, ends_moment = rows[n]
+            now = row[4]
+            holding = listed[row[1]]
+            market = holding.market
+            _, bars_at, below, above = limits[row[1]]
+            if now >= until or now > desk.due or now > bars_at or bar.low <= below or bar.high >= above:
+                return
+            if start < market.closed_until or market.source != FROM_BARS:
+                return
+
+            # This is what `see` does with such a bar.
+            self.next_row += 1
+            desk.seq = desk.priced_seq = desk.seq + 1
+            if now > desk.now:
+                if watches_losses:
+                    losses.pass_time(desk, now)
+                desk.now = now
+            close = bar.close
+            close_before = market.close
+            market.price_before = market.price
+            market.price = close
+            market.row = row
+            market.priced_at = market.seen_at = now
+            market.closed_until = start + bar_s
+            market.closed_at = closed_at
+            count_bar(desk, market, bar)
+
+            is_quiet = market.bars < holding.wake_bar and holding.quiet_from <= close <= holding.quiet_to
+            if is_watched or watches_losses or desk.changed or not is_quiet:
+                self._review(holding, row, bar, close_before)
+            if ends_moment:
+                yield self._bars[first : n + 1]
+                first = n + 1
+
+    def _review(self, holding: Holding, row: Row, bar: Bar, close_before: float) -> None:
+        desk = self._desk
+        try:
+            review_price(desk, holding, row, (candle_of(bar, desk.bar_s),), holding.market.price_before, close_before)
+        except Exception as error:
+            raise stopped(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
+
+    def taken_since(self, lo: int) -> Bars:
+        """Return the bars that `take` has applied from the frame's row `lo` on."""
+        return self._bars[lo - self._lo : self.next_row - self._lo]
+
+    def unfinished_since(self, lo: int) -> Bars:
+        """Return those of them whose moment is not complete."""
+        first = self.next_row
+        while first > lo and not self._rows[first - 1 - self._lo][-1]:
+            first -= 1
+        return self.taken_since(first)
+
+
+def starts_of(desk: Desk, bars: Frame) -> Ints:
+    """Return when each bar starts, in s. A daily bar starts at its date, whatever time of day its feed has given it."""
+    starts = bars.number // NS_PER_S
+    if desk.bar_s >= DAY_S:
+        for n in np.flatnonzero(starts % DAY_S).tolist():
+            if calendar := desk.listed[bars.instrument.item(n)].calendar:
+                starts[n] = date_of(calendar, starts.item(n), desk.bar_s)
+    return starts

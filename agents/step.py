@@ -52,15 +52,30 @@ def see(desk: Desk, row: Row) -> Sequence[Candle]:
 
     Most prices call for no decision. They stay in floats, and cause no event.
     """
-    holding, observed_at = desk.listed[row[1]], row[4]
+    holding = desk.listed[row[1]]
     market = holding.market
-    price_before, close_before = market.price, market.close
+    price_before = market.price
+    close_before = market.close
+    had_late_bar = desk.live_bar[0]
     desk.seq = desk.priced_seq = desk.seq + 1
-    if observed_at > desk.now:
-        if desk.watches_losses:
-            losses.note_peak(desk, observed_at)
-        desk.now = observed_at
+    if row[4] > desk.now:
+        advance_clock(desk, row[4])
+
     closed = record_row(desk, holding, row)
+    review_price(desk, holding, row, closed, price_before, close_before)
+
+    # From the first late bar on, marks and the end of the day wait for such bars, so they need timers.
+    if desk.live_bar[0] and not had_late_bar:
+        accounts.request_mark(desk)
+        desk.wake(desk.breakers.day_end or NEVER)
+    return closed
+
+
+def review_price(
+    desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle], price_before: float, close_before: float
+) -> None:
+    """Show an instrument's new price to the breakers and the voters, and ask for a decision if it needs one."""
+    market = holding.market
     if desk.watches_losses:
         losses.follow_price(desk, holding, price_before)
     if desk.watches_prices:
@@ -69,6 +84,7 @@ def see(desk: Desk, row: Row) -> Sequence[Candle]:
         voting.follow_row(desk, holding, row, closed)
     if desk.awaits_answers and closed:
         strategy.expect_answer(desk, holding)
+
     if market.bars >= holding.wake_bar or not holding.quiet_from <= market.price <= holding.quiet_to:
         desk.touch(holding)
         desk.touch(holding.trading)
@@ -76,7 +92,6 @@ def see(desk: Desk, row: Row) -> Sequence[Candle]:
         following.note_price(desk, holding, holding.trade)
     if desk.bars_due_at and closed and not are_bars_due(desk, desk.holdings):
         desk.due = min(desk.due, desk.now)  # the last late bar ends the wait
-    return closed
 
 
 def step(desk: Desk, event: Event) -> list[Event]:
@@ -93,11 +108,15 @@ def step(desk: Desk, event: Event) -> list[Event]:
         elif type(event) is ClockTicked:
             begin(desk, event)
             decide(desk)
+            if not desk.accounts.wants_mark:
+                keep_clock_running(desk)
             desk.due = desk.now if desk.changed else next_deadline(desk)
         else:
             begin(desk, event)
             if desk.seen.add(event):
                 record(desk, event)
+            if not desk.accounts.wants_mark:
+                keep_clock_running(desk)
             if desk.due > desk.now:
                 desk.due = next_deadline(desk)
     except Exception as error:
@@ -116,9 +135,14 @@ def begin(desk: Desk, entry: Event) -> None:
     """Advance the book's clock and sequence number to the next input, for any input other than market data."""
     desk.seq, desk.cause = entry.seq, entry.id
     if entry.observed_at > desk.now:
-        if desk.watches_losses:
-            losses.note_peak(desk, entry.observed_at)
-        desk.now = entry.observed_at
+        advance_clock(desk, entry.observed_at)
+
+
+def advance_clock(desk: Desk, now: int) -> None:
+    """Move the book's clock forward to a later time, in ns."""
+    if desk.watches_losses:
+        losses.pass_time(desk, now)
+    desk.now = now
 
 
 # Deciding
@@ -187,7 +211,7 @@ def may_exit_early(desk: Desk, holding: Holding) -> bool:
 
 def judge_book(desk: Desk) -> None:
     """Run the book-wide tasks that are due: record equity, search for lessons, and trip or reset circuit breakers."""
-    if desk.now >= desk.accounts.mark_at:
+    if desk.now >= desk.accounts.mark_at and desk.now >= accounts.next_mark_at(desk):
         accounts.mark_equity(desk)
         if "invariant" not in desk.breakers.constraints and (problem := faults.unbalanced(desk)):
             board.halt(desk, desk.book.name, problem)
@@ -295,9 +319,16 @@ def move_stop(desk: Desk, holding: Holding) -> None:
         levels.keep_stop(trade)
 
 
+def keep_clock_running(desk: Desk) -> None:
+    """Ask for the next equity mark if something is reviewed at regular clock ticks, such as working entries."""
+    if desk.open_entries or desk.needs_regular_ticks:
+        accounts.request_mark(desk)
+
+
 def next_deadline(desk: Desk) -> int:
     """Return the time of the book's earliest timer, at which it must decide again even if no input arrives."""
-    due = desk.bars_due_at or min(desk.timers[0][0], desk.memory.lessons.due)
+    first_timer = desk.timers[0][0] if desk.timers else NEVER
+    due = desk.bars_due_at or min(first_timer, desk.memory.lessons.due)
     if desk.has_voters:
         due = min(due, desk.voting.due, desk.rollout.due)
     return max(min(due, desk.answers.overdue_at), desk.now)

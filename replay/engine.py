@@ -7,24 +7,25 @@ anything to decide. How the data is split into frames does not affect the log.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import heappop, heappush
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.accounts import next_mark_at
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
-from quorum.agents.skipping import horizon, skip, skip_bars
+from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_ticks
 from quorum.agents.step import see, step, stopped
 from quorum.archive.reader.event_reader import RANKS
-from quorum.replay.bar_runs import BarRuns, has_runs
 from quorum.replay.exchange.matching import opening_ns
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
@@ -41,7 +42,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.zones import DAY_S
 from quorum.storage.log import Log
 from quorum.strategies.host.host import Host
-from quorum.strategies.host.strategy import StrategyHost
+from quorum.strategies.host.moments import closed_of
 
 ROWS_AT_ONCE = 4_096
 FEWEST_SKIPPED = 16
@@ -109,8 +110,8 @@ class Engine:
         """The bars of the present moment, which the strategy has yet to see."""
         self._due = 0
         """No row that is observed before this time has to wait for another event."""
-        self._watched: dict[int, tuple[int, int, float, float]] = {}
-        """By instrument: the times for ticks and bars, and the prices below and above, from which a row may matter."""
+        self._caught_up = -1
+        """The value of `rows` when all events before the next row were last journaled."""
         self._horizon = self._ends_at = NEVER
         self._market_rank = MARKET_RANK
         """That of the rows being replayed. A replay of a live session follows its journal's order."""
@@ -159,80 +160,106 @@ class Engine:
             self._tick(first)
 
     def _run_frame(self, frame: Frame) -> None:
-        rule = self.strategy.strategy if type(self.strategy) is Host else None
-        if rule and rule.reads_only_bars and has_runs(self.desk, frame):
-            for lo in range(0, len(frame), ROWS_AT_ONCE):
-                self._run_bars(frame, lo, min(lo + ROWS_AT_ONCE, len(frame)), rule)
-        else:
-            self._run_mixed(frame)
-
-    def _run_bars(self, frame: Frame, lo: int, hi: int, rule: StrategyHost) -> None:
-        """Take turns between single bars and runs of bars that concern only the rule."""
-        desk, runs = self.desk, BarRuns(self.desk, frame, lo, hi)
-        while lo < hi and not self.stop:
-            if self._closed and frame.observed_at.item(lo) > desk.now:
-                self._answer(desk.now)
-            if self._may_need_open():
-                self._run_rows(frame, lo, lo + 1)
-                lo += 1
-                continue
-            self._catch_up(frame.observed_at.item(lo))
-            _, bars_at, below, above = self._watched.get(0) or self._watch(0)
-            until = min(self._due, desk.due, bars_at) if rule.inputs.are_in_step and not self.stop else 0
-            count, target = rule.run_ahead(runs.quiet_from(lo, until, below, above))
-            if not count:
-                self._run_rows(frame, lo, lo := lo + 1)
-                continue
-            last = lo + count - 1
-            self.exchange.absorb(frame, lo, last + 1)
-            skip_bars(desk, runs.bars(lo, last))
-            see(desk, frame.row(last))
-            self.rows, lo = self.rows + count, last + 1
-            if target:
-                rule.state([target], desk.now, self._apply)
-
-    def _catch_up(self, observed_at: int) -> None:
-        """Journal whatever comes before a row."""
-        if observed_at >= self._due or observed_at > self.desk.due:
-            self._run_until(observed_at, self._market_rank)
-
-    def _run_mixed(self, frame: Frame) -> None:
-        """Take turns between single rows and skipping. The less there is to skip, the less often it is tried."""
-        lo, count = 0, 1
+        """Replay a frame in batches, each of which ends with a whole moment."""
+        lo = 0
         while lo < len(frame) and not self.stop:
-            hi = min(lo + count, len(frame))
-            self._run_rows(frame, lo, hi)
-            lo = self._skip(frame, hi)
-            count = 2 if lo - hi >= FEWEST_SKIPPED else min(2 * count, ROWS_AT_ONCE)
+            last_at = frame.observed_at.item(min(lo + ROWS_AT_ONCE, len(frame)) - 1)
+            hi = max(int(frame.observed_at.searchsorted(last_at, "right")), lo + 1)
+            lo = self._run_batch(frame, lo, hi)
 
-    def _skip(self, frame: Frame, lo: int) -> int:
+    def _run_batch(self, frame: Frame, lo: int, hi: int) -> int:
+        """Take turns between the quiet path and the rows that it leaves. Return the next row, `hi` or later."""
+        host = self.strategy
+        bars = None
+        if type(host) is Host and are_regular_bars(self.desk, frame.cut(lo, hi)):
+            bars = RegularBars(self.desk, frame, lo, hi)
+
+        count = 1
+        while lo < hi and not self.stop:
+            reached = self._skip_bars(frame, bars, lo, hi) if bars else self._skip_ticks(frame, lo)
+            if not bars:  # a search for quiet ticks takes time, so the less it finds, the less often it is tried
+                count = 2 if reached - lo >= FEWEST_SKIPPED else min(2 * count, ROWS_AT_ONCE)
+            lo = max(reached, min(reached + count, hi))
+            self._run_rows(frame, reached, lo)
+        return lo
+
+    def _skip_ticks(self, frame: Frame, lo: int) -> int:
         """Pass over the ticks that concern neither the desk nor the venue, and return the next row."""
         if self._closed or self._rows_ahead:
             return lo
-        if self.stop or (hi := horizon(self.desk, frame, lo, self._due)) < lo + FEWEST_SKIPPED:
+        hi = horizon(self.desk, frame, lo, self._due)
+        if hi < lo + FEWEST_SKIPPED:
             return lo
-        if (hi := self.exchange.next_touch(frame, lo, hi)) > lo:
-            hi = skip(self.desk, frame, lo, hi)
+        hi = self.exchange.next_touch(frame, lo, hi)
+        if hi > lo:
+            hi = skip_ticks(self.desk, frame, lo, hi)
             self.exchange.absorb(frame, lo, hi)
             self.rows += hi - lo
         return hi
 
+    def _skip_bars(self, frame: Frame, bars: RegularBars, lo: int, hi: int) -> int:
+        """Take the bars that do not concern the venue, with the events between them, and return the next row."""
+        desk = self.desk
+        host = cast("Host", self.strategy)
+        while lo < hi:
+            now = frame.observed_at.item(lo)
+            if self._closed and now > desk.now:
+                self._answer(desk.now)
+            if now >= self._due or now > desk.due:
+                self._catch_up(frame, lo)
+            if self.stop:
+                break
+
+            # The strategy answers whole moments at once. The parts of a moment wait in `_closed`.
+            limits = self.exchange.watch.limits
+            if self._closed:
+                deque(bars.take(lo, now + 1, limits), 0)
+                waiting = bars.taken_since(lo)
+            else:
+                host.answer_each(bars.take(lo, max(self._due, now + 1), limits), self._apply)
+                self._due = min(self._due, host.due)
+                waiting = bars.unfinished_since(lo)
+            if waiting:
+                self._closed += closed_of(desk, waiting)
+
+            count = bars.next_row - lo
+            if not count:
+                break
+            seen_by_venue = min(self._rows_ahead, count)
+            self.exchange.absorb(frame, lo + seen_by_venue, lo + count)
+            self._rows_ahead -= seen_by_venue
+            self.rows += count
+            lo += count
+        return lo
+
+    def _catch_up(self, frame: Frame, row: int) -> None:
+        """Journal whatever comes before a row, unless that is done."""
+        if self._caught_up == self.rows:
+            return
+        self._caught_up = self.rows
+        now = frame.observed_at.item(row)
+        is_new_bar = now > self.desk.now and frame.kind.item(row) == BAR and frame.occurred_at.item(row) == now
+        if is_new_bar and self._may_need_open():
+            self._open_bars(frame, row)
+        self._run_until(now, self._market_rank)
+
     def _run_rows(self, frame: Frame, lo: int, hi: int) -> None:
         """Journal rows [lo, hi), and before each whatever comes first. The exchange sees a row before the desk does."""
-        desk, exchange, watched = self.desk, self.exchange, self._watched
+        desk = self.desk
+        exchange = self.exchange
+        limits = exchange.watch.limits
         for i, row in enumerate(frame.rows(lo, hi), lo):
             kind, k, _, occurred_at, observed_at, values, _ = row
             if self._closed and observed_at > desk.now:
                 self._answer(desk.now)
             if observed_at >= self._due or observed_at > desk.due:
-                exchange.absorb(frame, lo, lo := i)
-                if kind == BAR and occurred_at == observed_at > desk.now and self._may_need_open():
-                    self._open_bars(frame, i)
-                self._run_until(observed_at, self._market_rank)
+                exchange.absorb(frame, lo, i)
+                lo = i
+                self._catch_up(frame, i)
             if self.stop:
                 hi = i
                 break
-            ticks_at, bars_at, below, above = watched.get(k) or self._watch(k)
+            ticks_at, bars_at, below, above = limits[k]
             low, high = (values[2], values[1]) if kind == BAR else (values[0], values[kind == QUOTE])
             is_due = occurred_at > bars_at if kind == BAR else occurred_at >= ticks_at
             if self._rows_ahead:
@@ -273,7 +300,7 @@ class Engine:
         return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
 
     def _awaits_own_exit(self) -> bool:
-        return any(awaits_own_exit(self.desk.holdings[name]) for name in self.desk.active)
+        return any(map(awaits_own_exit, map(self.desk.holdings.__getitem__, self.desk.active)))
 
     @property
     def _sees_opens(self) -> bool:
@@ -307,12 +334,6 @@ class Engine:
         while (frame, *self._ahead)[-1].observed_at[-1] <= at and (later := next(self._frames, None)):
             self._ahead.append(later)
         return self._ahead
-
-    def _watch(self, k: int) -> tuple[int, int, float, float]:
-        buy_below, sell_below, buy_above, sell_above = self.exchange.watch.bounds[k].tolist()
-        wake_at, trails_at = self.exchange.watch.wake_at.item(k), self.exchange.watch.trails_at.item(k)
-        self._watched[k] = wake_at, min(wake_at, trails_at), max(buy_below, sell_below), min(buy_above, sell_above)
-        return self._watched[k]
 
     def _answer(self, now: int) -> None:
         """Let the strategy answer the bars of this moment."""
@@ -356,10 +377,19 @@ class Engine:
         if self._pending:
             self._start(self._pending[0][0])
         self._answer(self.now)
-        self._horizon, self._ends_at, mark_at = NEVER, self.now, self.desk.accounts.mark_at
+        desk = self.desk
+        self._horizon = NEVER
+        self._ends_at = self.now
+
+        # Every run ends with a mark, also if the desk would not ask for it.
+        mark_at = next_mark_at(desk)
+        self._run_until(mark_at, CLOCK_RANK)
+        if max(desk.accounts.mark_at, self.now) <= mark_at < desk.due and self._ticked_at:
+            self._tick(mark_at)
         self._run_until(mark_at, CLOCK_RANK + 1)
-        while self.desk.bars_due_at and self.desk.accounts.mark_at == mark_at:
-            self._run_until(self.desk.bars_due_at, CLOCK_RANK + 1)
+        while desk.bars_due_at and desk.accounts.mark_at == mark_at:
+            self._run_until(desk.bars_due_at, CLOCK_RANK + 1)
+
         self._pending[:] = sorted(each for each in self._pending if each[2])
         while self._pending:
             self._apply_pending()
@@ -414,9 +444,8 @@ class Engine:
             self._push(answers)
 
     def _push(self, answers: Iterable[Event]) -> None:
-        """Take answers, each to be journaled at its `observed_at`. The venue's orders may have changed."""
+        """Take answers, each to be journaled at its `observed_at`."""
         self._due = 0
-        self._watched.clear()
         for answer in answers:
             self._pushed += 1
             heappush(self._pending, (answer.observed_at, RANK_OF[type(answer)], self._pushed, answer))

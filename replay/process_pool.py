@@ -25,6 +25,9 @@ Task = TypeVar("Task")
 Result = TypeVar("Result")
 DIED = "its process crashed or ran out of memory"
 ORPHAN_CHECK_S = 1.0
+TIMED_S = 0.5
+WORTH_A_START_S = 6.0
+"""A `GradualPool` starts processes if its pace over `TIMED_S` leaves more work than this."""
 _starting = threading.RLock()
 
 
@@ -80,6 +83,40 @@ class LocalPool:
             self._executors[worker] = _executor()
             future = self._executors[worker].submit(work, task)
         return future
+
+
+class GradualPool:
+    """Runs tasks in this process, and starts others only once the tasks that are left make that worthwhile."""
+
+    def __init__(self, workers: int) -> None:
+        """Start at most so many processes; with 1, none."""
+        self._workers = workers
+        self._others: LocalPool | None = None
+
+    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+        """Yield each task's index and result as it ends; None if its process died. Raises what `work` raises."""
+        done = 0
+        timed_from = 0.0
+        while done < len(tasks) and self._others is None:
+            yield done, work(tasks[done])
+            done += 1
+
+            # The first task does not count, because it also imports and loads.
+            timed_from = timed_from or time.monotonic()
+            spent_s = time.monotonic() - timed_from
+            left = len(tasks) - done
+            is_long = spent_s > TIMED_S and left > 1 and spent_s / (done - 1) * left > WORTH_A_START_S
+            if is_long and self._workers > 1:
+                self._others = LocalPool(self._workers)
+
+        if self._others:
+            for index, result in self._others.run(work, tasks[done:]):
+                yield done + index, result
+
+    def close(self) -> None:
+        """End the other processes and the tasks that they are running."""
+        if self._others:
+            self._others.close()
 
 
 def run_in_order(

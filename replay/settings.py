@@ -49,6 +49,11 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         start_ns, end_ns = period_of(book, span)
         return cls(archive=place, start_ns=start_ns, end_ns=end_ns, verdicts=recorded, **rest)
 
+    def resolved(self) -> Self:
+        """Return these sources with absolute paths."""
+        paths = {name: each.resolve() for name, each in msgspec.structs.asdict(self).items() if isinstance(each, Path)}
+        return msgspec.structs.replace(self, **paths)
+
     def replayed(self) -> Replayed:
         """Return the description of the inputs that is stored in the run's folder."""
         return Replayed(

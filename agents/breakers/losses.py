@@ -50,6 +50,20 @@ def _multiple(holding: Holding) -> float:
     return multiple if priced_at == holding.market.priced_at else 1.0
 
 
+def pass_time(desk: Desk, until: int) -> None:
+    """Note that the present equity lasts until a later time, in ns.
+
+    A punctual backtest sets no timer for the end of the day, so its daily loss restarts here.
+    """
+    state = desk.breakers
+    if 0 < state.day_end < until and desk.is_punctual:
+        _estimate(desk)
+        state.day_start = state.equity
+        state.day_end = desk.day_end(until - 1)
+        set_floor(desk)
+    note_peak(desk, until)
+
+
 def note_peak(desk: Desk, until: int) -> None:
     """Update the high-water marks from which drawdown and rolling loss are measured, using the current equity.
 
@@ -82,7 +96,8 @@ def check_equity(desk: Desk) -> None:
                 state.lost_day_end = state.day_end
     if desk.now >= state.day_end:
         state.day_start, state.day_end = state.equity, desk.day_end()
-        desk.wake(state.day_end)
+        if not desk.is_punctual:
+            desk.wake(state.day_end)
     set_floor(desk)
 
 

@@ -38,8 +38,10 @@ MAX_WEIGHT = 1_000
 
 def objection(desk: Desk, event: TargetsStated) -> str:
     """Return why a strategy's set of targets is invalid or out of date, or an empty string if it can be used."""
-    problems = (_wrong_target(desk, target, event.unit) for target in event.targets)
-    return _out_of_turn(desk, event) or next(filter(None, problems), "")
+    problem = _out_of_turn(desk, event)
+    for target in event.targets:
+        problem = problem or _wrong_target(desk, target, event.unit)
+    return problem
 
 
 def _out_of_turn(desk: Desk, event: TargetsStated) -> str:

@@ -376,6 +376,7 @@ def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: De
         if held <= leg.quantity:
             break
     goal.most = max(goal.most, min(held, legs[-1].quantity))
-    goal.reached += [leg for leg in goal.adds if leg.side == trade.side and leg.quantity <= held]
-    goal.adds = [leg for leg in goal.adds if leg.side != trade.side or leg.quantity > held]
+    if goal.adds:
+        goal.reached += [leg for leg in goal.adds if leg.side == trade.side and leg.quantity <= held]
+        goal.adds = [leg for leg in goal.adds if leg.side != trade.side or leg.quantity > held]
     size_trims(holding)

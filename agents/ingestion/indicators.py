@@ -33,12 +33,12 @@ _IN_MONEY = (
 def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
     """Update the indicators with a bar that has closed."""
     count = market.bars
-    market.bars, market.close_before, market.close = count + 1, market.close, bar.close
-    if not count % ANCHOR_BARS:
-        market.anchor_before, market.anchor = market.anchor if count else bar.close, bar.close
+    market.bars = count + 1
+    market.close_before = close_before = market.close
+    market.close = bar.close
     if not count % desk.bars_per_day:
-        market.rise_before, market.fall_before = swings(market, market.close_before)
-        market.swing_from = market.swing_high = market.swing_low = market.close_before or bar.close
+        market.swing_before = market.swing_from, market.swing_high, market.swing_low, close_before
+        market.swing_from = market.swing_high = market.swing_low = close_before or bar.close
     if bar.high > market.swing_high:  # noqa: PLR1730 - calling `max` takes several times as long, on every bar
         market.swing_high = bar.high
     if bar.low < market.swing_low:  # noqa: PLR1730
@@ -47,12 +47,11 @@ def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
         _measure(market, bar, count, desk.book.features)
 
 
-def swings(market: Market, price: float) -> tuple[float, float]:
-    """Return the largest recent rise and fall of the price, as fractions.
+def swings(start: float, high: float, low: float, price: float) -> tuple[float, float]:
+    """Return the largest rise and fall in a run of bars, as fractions.
 
-    Each is measured from the period's first price to its high or low, or from that extreme to `price`.
+    Each is measured from the run's first price to its high or low, or from that extreme to its last `price`.
     """
-    start, high, low = market.swing_from, market.swing_high, market.swing_low
     if low <= 0.0:
         return 0.0, 0.0
     return max(high / start, price / low) - 1.0, 1.0 - min(low / start, price / high)
@@ -61,6 +60,9 @@ def swings(market: Market, price: float) -> tuple[float, float]:
 def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
     """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
     close, before, move = bar.close, market.close_before, market.move
+    if not count % ANCHOR_BARS:
+        market.anchor_before = market.anchor if count else close
+        market.anchor = close
     if not count:
         market.ema_fast = market.ema_slow = market.peak = close
         market.atr = bar.high - bar.low

@@ -10,7 +10,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.indicators import ANCHOR_BARS, swings
 from quorum.agents.state.texts import DoubtedMove
-from quorum.agents.text.price_claims import mentions_move, price_claim
+from quorum.agents.text.price_claims import price_claim
 from quorum.schemas.base import NS_PER_MIN, Event
 
 FRESH_NS = NS_PER_MIN
@@ -22,7 +22,7 @@ SHOWN_SHARE = 0.5
 def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
     """Return the price move that a news item claims, if the market is open and its prices have not shown that move."""
     least_pct = desk.book.text.crash_move_pct
-    if least_pct is None or not mentions_move(text):
+    if least_pct is None:
         return None
     for name in text_window.concerned(desk, event.key):
         holding = desk.holdings[name]
@@ -50,5 +50,6 @@ def shown_pct(desk: Desk, move: DoubtedMove) -> float:
     claims, in percent.
     """
     market = desk.holdings[move.instrument].market
-    rise, fall = swings(market, market.price or market.close)
-    return 100.0 * (max(rise, market.rise_before) if move.side > 0 else max(fall, market.fall_before))
+    rise, fall = swings(market.swing_from, market.swing_high, market.swing_low, market.price or market.close)
+    rise_before, fall_before = swings(*market.swing_before)
+    return 100.0 * (max(rise, rise_before) if move.side > 0 else max(fall, fall_before))

@@ -25,10 +25,8 @@ def reconcile_protection(desk: Desk, holding: Holding) -> None:
     for order in orders.protective.values():
         if not order.is_canceling:
             resting.setdefault((order.protects, order.terms.role), []).append(order)
+    forget_closed_lots(desk, holding)
     for entry, lot in list(orders.lots.items()):
-        if not lot.held and entry not in orders.working:
-            del orders.lots[entry]
-            continue
         if lot.held and trade:
             stop, profit = tightest(lot.side, trade.stop, trade.stops.get(entry)), trade.take_profit
             lot.stop, lot.take_profit = Trigger(stop) if stop else None, Trigger(profit) if profit else None
@@ -40,6 +38,14 @@ def reconcile_protection(desk: Desk, holding: Holding) -> None:
     for idle in resting.values():
         for order in idle:
             cancel(desk, holding, order, "position closed")
+
+
+def forget_closed_lots(desk: Desk, holding: Holding) -> None:
+    """Drop the lots that hold nothing and can no longer fill. An instrument without lots is no longer active."""
+    orders = holding.orders
+    for entry, lot in list(orders.lots.items()):
+        if not lot.held and entry not in orders.working:
+            del orders.lots[entry]
     if not (orders.lots or holding.position.quantity):
         desk.active.pop(holding.name, None)
         holding.units = 0.0  # the loss breakers update only those of active instruments

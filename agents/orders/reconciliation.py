@@ -130,8 +130,8 @@ def missing_entries(holding: Holding) -> tuple[list[Missing], list[Order]]:
             )
             reached[side] = max(leg.quantity, below)
             wanted.append(Missing(leg, terms, reached[side] - below, stop, profit))
-    entries = (x for x in holding.orders.working.values() if x.terms.role == "entry")
-    return wanted, [x for x in entries if not _serves(holding, x, wanted)]
+    working = holding.orders.working.values()
+    return wanted, [x for x in working if x.terms.role == "entry" and not _serves(holding, x, wanted)]
 
 
 def _serves(holding: Holding, order: Order, wanted: list[Missing]) -> bool:
@@ -207,3 +207,30 @@ def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
     if desk.book.strategy.mode == "advisory":
         desk.wake(holding.lead.signal.vote_ends_at, holding)
     return False
+
+
+# After a fill
+
+
+def is_at_rest(desk: Desk, holding: Holding) -> bool:
+    """Return whether a decision on an instrument would change nothing, so that its last fill needs no clock tick.
+
+    That is so if a plain goal is reached, or will be by the entry that is still working. In doubt, the answer is no.
+    """
+    goal = holding.goal
+    orders = holding.orders
+    has_other_entries = not desk.open_entries.keys() <= orders.working.keys()
+    if desk.needs_regular_ticks or desk.watches_losses or desk.exits or desk.scheduled or has_other_entries:
+        return False
+
+    has_levels = orders.protective or goal.levels or goal.adds or goal.trims
+    is_restricted = holding.constraints or desk.breakers.constraints or holding.doubted_fills or holding.wait
+    is_special = goal.author != "strategy" or holding.instrument.expiry or len(holding.listings) > 1
+    if has_levels or is_restricted or is_special:
+        return False
+
+    # A working exit has either filled in part, or is no longer wanted.
+    if any(order.terms.role == "exit" for order in orders.working.values()) or wanted_exits(desk, holding):
+        return False
+    missing, unwanted = missing_entries(holding)
+    return not (missing or unwanted)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import get_type_hints
 
@@ -88,15 +89,39 @@ class BarMaker:
         self._dates = _dates_from(self._calendar, day - day % DAYS_AT_ONCE, self._period_s)[day % DAYS_AT_ONCE]
 
 
-def intraday_bars(calendar: Calendar | None, length_s: int, starts: Ints, prices: Floats) -> list[Bar]:
-    """Build many intraday `Bar` objects for a book's first instrument at once, as `BarMaker` would one by one.
+def candle_of(bar: Bar, length_s: int) -> Candle:
+    """Return the candle from which a `Bar` of this length was built."""
+    start = int(bar.time)
+    return Candle(start, start + length_s, bar.open, bar.high, bar.low, bar.close, bar.volume)
 
-    `starts` has the opening times in seconds, and `prices` has the shape (bars, 5): open, high, low, close and volume.
+
+def bars_of(
+    calendars: Sequence[Calendar | None], length_s: int, starts: Ints, places: Ints, prices: Floats
+) -> list[Bar]:
+    """Build many `Bar` objects at once, as `BarMaker` would one by one.
+
+    `starts` has the opening times in seconds, and `places` the instruments' indexes in `calendars`. `prices` has the
+    shape (bars, 5): open, high, low, close and volume.
     """
-    dates = date_fields(trading_days(calendar), starts, np.full(len(starts), length_s)).T
-    days, seconds = np.divmod(starts, DAY_S)
-    columns = *prices.T, starts, seconds / HOUR_S, (days + weekday_of(0)) % 7, np.zeros_like(days), *dates
-    typed = [column.astype(kind).tolist() for column, kind in zip(columns, _FIELD_TYPES, strict=True)]
+    # Bars with the same start and calendar share the objects of their dates, which takes less time than making them.
+    period_s = max(period_of_bars(length_s), DAY_S) if length_s >= DAY_S else length_s
+    distinct, index = np.unique(starts, return_inverse=True)
+    markets = list(dict.fromkeys(calendars))
+    tables = [date_fields(trading_days(each), distinct, np.full(len(distinct), period_s)) for each in markets]
+    days, seconds = np.divmod(distinct, DAY_S)
+    of_time = distinct, seconds / HOUR_S, (days + weekday_of(0)) % 7
+    in_tables = index + len(distinct) * np.array([markets.index(each) for each in calendars])[places]
+
+    columns = [
+        *((column, None) for column in prices.T),
+        *((column, index) for column in of_time),
+        (places, None),
+        *((column, in_tables) for column in np.vstack(tables).T),
+    ]
+    typed = []
+    for (column, rows), kind in zip(columns, _FIELD_TYPES, strict=True):
+        values = column.astype(kind)
+        typed.append((values if rows is None else values.astype(object)[rows]).tolist())
     return list(map(partial(tuple.__new__, Bar), zip(*typed, strict=True)))
 
 

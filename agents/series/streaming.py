@@ -38,6 +38,7 @@ class Indicators:
         self.values: list[Any] = [filled(node, node.initial) for node in nodes for _ in order]
         """By `slot`. The settings of the series follow."""
         self.is_member = [True] * count
+        self._has_one_timeframe = len(graph.timeframes) == 1
         self._updates = [
             (timeframe, _UPDATES[node.kind](self, node, n * count))
             for n, node in enumerate(nodes)
@@ -47,11 +48,14 @@ class Indicators:
 
     def update(self, bars: Bars) -> None:
         """Update all indicators with bars that close together, finishing each for all instruments before the next."""
-        by_timeframe, count = [bars], len(self.graph.timeframes)
-        if count > 1:
-            by_timeframe = [[] for _ in range(count)]
-            for each in bars:
-                by_timeframe[each[0]].append(each)
+        if self._has_one_timeframe:
+            for _, update in self._updates:
+                update(bars)
+            return
+
+        by_timeframe: list[Bars] = [[] for _ in self.graph.timeframes]
+        for each in bars:
+            by_timeframe[each[0]].append(each)
         for timeframe, update in self._updates:
             update(by_timeframe[timeframe])
 

@@ -60,16 +60,12 @@ class Market:
     close: float = 0.0
     """Of the last bar."""
     close_before: float = 0.0
-    anchor: float = 0.0
-    """The close of every thirtieth bar. `anchor_before` is the one before, so it is 30 to 60 bars old."""
-    anchor_before: float = 0.0
     swing_from: float = 0.0
     """The close before the present run of `Desk.bars_per_day` bars. `swing_high` and `swing_low` span that run."""
     swing_high: float = 0.0
     swing_low: float = 0.0
-    rise_before: float = 0.0
-    """The largest rise in the run before, as a fraction. `fall_before` is the largest fall."""
-    fall_before: float = 0.0
+    swing_before: tuple[float, float, float, float] = (0.0, 0.0, 0.0, 0.0)
+    """The first price, the high, the low and the last close of the run before."""
     atr: float = 0.0
     """This and the other indicators down to `peak` are kept only if `Desk.measures_bars`."""
     variance: float = 0.0
@@ -80,6 +76,9 @@ class Market:
     gain: float = 0.0
     """The average rise, for the RSI. `loss` is the average fall."""
     loss: float = 0.0
+    anchor: float = 0.0
+    """The close of every thirtieth bar. `anchor_before` is the one before, so it is 30 to 60 bars old."""
+    anchor_before: float = 0.0
     peak: float = 0.0
     """The highest close."""
     spread: float | None = None
@@ -141,7 +140,9 @@ class Accounts(Struct):
     fills: SeenFills = field(default_factory=SeenFills)
     payments: SeenFills = field(default_factory=SeenFills)
     mark_at: int = 0
-    """Time of the next equity mark; 0 before the first clock tick."""
+    """Earliest time of the next equity mark; 0 before the first clock tick."""
+    wants_mark: bool = True
+    """Whether a timer is set for that mark."""
 
 
 # Written by `breakers`

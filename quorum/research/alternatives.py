@@ -12,7 +12,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import build_book
-from quorum.strategies.library import FOLLOWERS, follower
+from quorum.strategies.library import FOLLOWERS, follower, suffix_of
 
 _SECTIONS = {*Book.__struct_fields__}
 
@@ -57,11 +57,6 @@ def _named(given: Any, kind: str) -> dict[str, Any]:
     if len(named := {str(name): each for name, each in pairs}) < len(pairs):
         raise BookError(f"vary: two alternatives for {kind} have the same name; rename one")
     return named
-
-
-def suffix_of(name: str) -> str:
-    """Return the suffix `[name]` that tells apart the series of alternative signals in a sweep."""
-    return f"[{name}]"
 
 
 def build_alternative(settings: dict[str, Any], path: Path) -> Book:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import closing
 from datetime import date
+from functools import partial
 from hashlib import sha256
 from os import fspath
 from pathlib import Path
@@ -19,11 +21,11 @@ from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
 from quorum.reports.measures.frame_terms import caveat_for_frames
 from quorum.reports.measures.routine import by_importance, digest
-from quorum.research.alternatives import build_alternative, read_vary, suffix_of
+from quorum.research.alternatives import build_alternative, read_vary
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.comparison import Sweep
 from quorum.research.experiments.sweep import settings_of
-from quorum.research.experiments.sweep_runner import TABLE, run_sweep
+from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
 from quorum.research.run import Run
 from quorum.research.table import Naming
 from quorum.schemas.book.book import Book
@@ -35,7 +37,7 @@ from quorum.storage.study import STUDY_FILES, newest_study
 from quorum.storage.time_span import parse_span
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.host.functions import as_strategy
-from quorum.strategies.library import FOLLOWERS
+from quorum.strategies.library import FOLLOWERS, suffix_of
 
 
 class CaveatWarning(UserWarning):
@@ -149,10 +151,13 @@ def sweep(
     verdicts: Location | None = None,
     cassette: Location | None = None,
     out: Location | None = None,
-    workers: int = 2,
+    workers: int | None = None,
     **changes: object,
 ) -> Sweep:
     """Backtest every combination of the given values (a grid search), and rank the results.
+
+    Simple books are first screened in floats. The best settings and some random ones then run in the full engine, and
+    the column `proved` says which. See docs/guides/experiments.md.
 
     Args:
         book: Path of a book's YAML file, or a dict of settings. Default: a book derived from `bars`.
@@ -171,7 +176,8 @@ def sweep(
         verdicts: An earlier run or an archive whose recorded model answers are reused.
         cassette: Folder that caches model calls.
         out: Folder for the results. Default: `runs/NAME-sweep-DIGEST`.
-        workers: Number of processes. Each loads the whole archive into memory.
+        workers: Number of processes. Each loads the whole archive into memory. Default: this one, and two others if
+            the sweep takes more than a few seconds.
         **changes: Settings that override the book's in all combinations.
 
     Returns:
@@ -185,7 +191,7 @@ def sweep(
         swept = quorum.sweep("examples/btc.yaml", {"risk.order_pct": [5, 10]}, end="2024-01-04")
         unseen = quorum.replay("examples/btc.yaml", start="2024-01-04", **swept.best)
     """
-    if workers < 1:
+    if workers is not None and workers < 1:
         raise BookError(f"workers cannot be {workers}; use 1 or more")
     workers = 1 if callable(rule) else workers  # a function exists only in this process
     if vary is None and bars is not None and isinstance(book, Mapping):
@@ -202,9 +208,11 @@ def sweep(
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
-    outcomes, verdict = run_sweep(data, path, settings, sources, folder, workers, build_alternative)
+    sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path))
+    with closing(local_pool(workers)) as pool:
+        outcomes, verdict, is_interrupted = sweeper.run_into(folder, pool)
     written = newest_study(folder)
-    if len(outcomes) < len(settings):
+    if is_interrupted:
         raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {written / TABLE}")
     moved = [] if written == folder else [f"This sweep is in {written}; the more complete one is still in {folder}."]
     if out is None and callable(rule):

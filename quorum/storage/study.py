@@ -27,6 +27,8 @@ STUDY_FILES = {
 """The results that each kind of study writes into its folder. A cassette in that folder is not among them."""
 BACKTESTS = "finished.sqlite"
 """The finished backtests from which an experiment or an arena resumes."""
+UNFINISHED = ".unfinished"
+"""The subfolder in which a sweep keeps its `BACKTESTS` until it is complete."""
 Ending = Literal["unfinished", "some failed", "complete"]
 """How a study ended, from worst to best. It is unfinished if it was interrupted, or if no row has a result."""
 
@@ -49,6 +51,8 @@ class StudyRow(msgspec.Struct, frozen=True):
     note: str = ""
     cells: dict[str, str] = {}
     """By heading: what a table shows instead, such as figures with their intervals."""
+    is_proved: bool = True
+    """Whether the figures come from the full engine, and not from screening."""
 
 
 class Study(msgspec.Struct, frozen=True):

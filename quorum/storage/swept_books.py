@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.book.book import Book, decode_book
@@ -31,6 +32,7 @@ class SweptRow(msgspec.Struct, frozen=True):
     fills: int
     end_equity: float
     failure: str = ""
+    is_proved: bool = True
 
 
 class SweptBooks(msgspec.Struct, frozen=True):
@@ -41,10 +43,10 @@ class SweptBooks(msgspec.Struct, frozen=True):
     rows: list[SweptRow]
 
     @classmethod
-    def of(cls, inputs: Replayed, results: Sequence[tuple[Book, int, float, str]]) -> SweptBooks:
-        """Build from each row's book, number of fills, end equity and failure, in the order of their ranks."""
+    def of(cls, inputs: Replayed, results: Sequence[tuple[Book, SweptRow]]) -> SweptBooks:
+        """Build from each row's book and result, in the order of their ranks."""
         best = _plain(results[0][0]) if results else {}
-        rows = [SweptRow(list(_differences(best, _plain(each[0]))), *each[1:]) for each in results]
+        rows = [replace(row, differences=list(_differences(best, _plain(book)))) for book, row in results]
         return cls(best, inputs, rows)
 
     @classmethod

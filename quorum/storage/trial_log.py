@@ -43,8 +43,12 @@ class Trial(msgspec.Struct, frozen=True):
 
 def trial_of(book: Book, start_ns: int, end_ns: int, fills: int, end_equity: float) -> Trial | None:
     """Return a backtest's entry for the log of trials, or None if it never traded and so had no chance to be lucky."""
+    if not fills:
+        return None
     markets = tuple(sorted({_market(instrument.id) for instrument in book.instruments}))
-    return Trial(book.name, markets, start_ns, end_ns, f"{fills} fills, equity {end_equity:.12g}") if fills else None
+    profit = end_equity - float(book.cash)
+    # With more digits, a screened result and its proof would count as two.
+    return Trial(book.name, markets, start_ns, end_ns, f"{fills} fills, profit {profit:.7g}")
 
 
 def record_trials(trials: Iterable[Trial | None]) -> None:

@@ -16,6 +16,7 @@ import msgspec
 import pyarrow as pa
 from msgspec.structs import replace
 
+from quorum.agents.accounts import next_mark_at
 from quorum.agents.common.frame import Frame
 from quorum.archive.reader.archive import Input, archived_inputs, open_archive
 from quorum.archive.reader.files import Place
@@ -255,7 +256,7 @@ class Repeated:
         end = priced_at = 0
         for frame in engine:
             self._prices.process(frame, engine.rows)
-            end, priced_at = engine.desk.accounts.mark_at, frame.observed_at.max(initial=priced_at)
+            end, priced_at = next_mark_at(engine.desk), frame.observed_at.max(initial=priced_at)
             self._stop_as_the_run_did(engine.seq)
         self._log.settle()
         if self._stated is not None and not self._was_stopped and (unread := next(self._texts, None)):

@@ -256,8 +256,9 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
     form = likely_tokens(msgspec.json.encode(ANSWER_SCHEMA).decode())
     sizes, likely, parts, lacking = [], [], Counter[str](), Counter[str]()
     for one in left:
-        tokens = tokens_by_part(one) + Counter({"form of the answer": form})
-        sizes.append(sent_bytes(render(one)) + added)
+        prompt = render(one)
+        tokens = tokens_by_part(one, prompt) + Counter({"form of the answer": form})
+        sizes.append(sent_bytes(prompt) + added)
         likely.append(measured or likely_calls * tokens.total())
         parts.update(tokens)
         if lack := lack_of(book, one):

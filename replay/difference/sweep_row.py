@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.settings import Settings
+from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, DivergedError
@@ -48,13 +49,17 @@ class RowReplay(NamedTuple):
 
     def is_reproduced_by(self, run: Finished) -> bool:
         """Return whether a run has this row's book, number of fills and end equity."""
-        is_equal = isclose(run.summary.end_equity, self.row.end_equity, rel_tol=1e-12)
+        tolerance = 1e-12 if self.row.is_proved else SCREENING_TOLERANCE
+        is_equal = isclose(run.summary.end_equity, self.row.end_equity, rel_tol=tolerance)
         return run.book == self.book and run.summary.metrics.get("fills") == self.row.fills and is_equal
 
     def check_reproduced(self) -> None:
         """Raise DivergedError unless the finished replay has the row's result."""
         if not self.is_reproduced_by(run := Finished.read(self.settings.out)):
+            why = "its data, its answers or Quorum have changed, so run the sweep again"
+            if not self.row.is_proved:
+                why = "that row was only screened, so the replay counts, unless the data have changed since"
             raise DivergedError(
                 f"the replay ends with an equity of {run.summary.end_equity:,.2f}, but the sweep's row with"
-                f" {self.row.end_equity:,.2f}; its data, its answers or Quorum have changed, so run the sweep again"
+                f" {self.row.end_equity:,.2f}; {why}"
             )

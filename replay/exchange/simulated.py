@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from heapq import heappop, heappush
-from math import fsum
+from math import fsum, inf
 
 import numpy as np
 from msgspec.structs import replace
@@ -66,7 +66,7 @@ class SimulatedExchange:
         self._with_orders: set[int] = set()
         self._funds = Funds(self._clearing, self._listings, self._with_orders, self._pass)
         never = np.full(count, NEVER, np.int64)
-        self.watch = Watch(never, np.full((count, 4), UNBOUNDED), never.copy())
+        self.watch = Watch(never, np.full((count, 4), UNBOUNDED), never.copy(), [(NEVER, NEVER, -inf, inf)] * count)
         """Times and prices from which a row may affect a working order."""
         self._dues: list[tuple[int, int]] = []
         """Heap of the listings' `due` and index. An outdated entry is dropped when it comes to the top."""
@@ -155,6 +155,10 @@ class SimulatedExchange:
                 wake_at = order.active_at
         (self._with_orders.add if orders or needs_row else self._with_orders.discard)(index)
         self.watch.wake_at[index], self.watch.trails_at[index] = wake_at, trails_at
+        buy_below, sell_below, buy_above, sell_above = bounds
+        below = max(buy_below, sell_below)
+        above = min(buy_above, sell_above)
+        self.watch.limits[index] = wake_at, min(wake_at, trails_at), below, above
         if bounds != listing.bounds:
             listing.bounds = self.watch.bounds[index] = bounds
         if due != listing.due:

@@ -25,6 +25,11 @@ class Bounds(NamedTuple):
 UNBOUNDED = Bounds(-inf, -inf, inf, inf)
 
 
+Limits = tuple[int, int, float, float]
+"""For one instrument: the times from which a tick and after which a bar may affect an order, and the prices at or below
+and at or above which any row may. It is a plain tuple, because those unpack fastest."""
+
+
 class Watch(NamedTuple):
     """The prices and times at which simulated orders could fill, so that other data can be skipped.
 
@@ -37,6 +42,8 @@ class Watch(NamedTuple):
     """float64[instruments, 4]: see Bounds; infinite if no price matters."""
     trails_at: Ints
     """int64[instruments]: time from which every bar matters, because a stop trails inside it; else NEVER."""
+    limits: list[Limits]
+    """The same for each instrument, in the form that a loop over rows needs."""
 
 
 def first_touch(watch: Watch, frame: Frame, lo: int, hi: int) -> int:

@@ -231,6 +231,10 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
         return self.weights == "accuracy" or self.calibrate
 
 
+LARGEST_PARAMETER = 1e15
+Parameter = Annotated[float, within(-LARGEST_PARAMETER, LARGEST_PARAMETER)]
+
+
 class StrategySettings(Section, frozen=True, kw_only=True):
     """The trading rule, how it combines with the models' vote, and the default stop-loss and take-profit."""
 
@@ -244,7 +248,7 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     """The trading rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the
     vote alone decides. With `portfolio_vote`, the voters answer with portfolio weights for all instruments. With
     `external`, another program sends the target positions, over HTTP or on the topic `external-targets`."""
-    settings: dict[str, Annotated[float, within(-1e15, 1e15)]] = msgspec.field(default={}, name="with")
+    settings: dict[str, Parameter] = msgspec.field(default={}, name="with")
     """Values for the parameters of the rule and its indicators. For example, `{buy: 25, strength.period: 10}` sets the
     rule's parameter `buy` and the period of its indicator `strength`."""
     override_confidence: Share = 0.8

@@ -57,7 +57,11 @@ class PositionChanged(Event, frozen=True, kw_only=True):
 
 
 class EquityMarked(Event, frozen=True, kw_only=True):
-    """The book's equity at current prices, sampled at regular intervals."""
+    """The book's equity at current prices, at a multiple of `mark_every_min`.
+
+    A live book publishes every one. A backtest may leave out those before which nothing was booked, because they follow
+    from the previous mark and the prices.
+    """
 
     equity: Decimal
     """Cash plus the market value of all positions."""

@@ -18,7 +18,7 @@ from tests.support.agents.scene import all_of, tick_of
 
 RISK = WIDE | {"order_pct": 0.5, "max_orders_per_day": 10_000}
 MOST_CALLS_PER_TRADE = 580
-"""For an entry and its exit, with their bars, targets and fills. About a fifth above what they take."""
+"""For an entry and its exit in a live book, with their bars, targets and fills."""
 
 
 class Counted:

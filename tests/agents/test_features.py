@@ -76,7 +76,8 @@ def shown(market: trading.Market) -> PricePart:
 def indicators(market: trading.Market) -> list[float]:
     """Return what depends only on closed bars."""
     names = [each.name for each in dataclasses.fields(market)]
-    return [market.bars, *(getattr(market, name) for name in names[names.index("close") : names.index("peak") + 1])]
+    values = [getattr(market, name) for name in names[names.index("close") : names.index("peak") + 1]]
+    return [market.bars, *np.hstack(values)]
 
 
 def bar_events(history: Bars) -> list[Event]:

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.agents.desk import Desk
 from quorum.agents.settings import started
 from quorum.agents.step import step
 from quorum.schemas.base import Event
@@ -125,12 +126,16 @@ def test_cash_and_pnl_account_for_the_contract_multiplier() -> None:
     assert mark.gross_exposure == Decimal(10_300)
 
 
-def test_equity_is_marked_once_per_boundary() -> None:
+@pytest.mark.parametrize(("is_live", "minutes_marked"), [(True, [1, 4.2, 5]), (False, [1, 5])])
+def test_equity_is_marked_once_per_boundary_and_late_only_if_it_is_due(
+    is_live: bool, minutes_marked: list[float], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Desk, "needs_regular_ticks", is_live)
     scene = account_scene()
     marked: list[int] = []
     for minutes in (0.5, 1.0, 1.5, 4.2, 4.9, 5.0):
         marked += [mark.observed_at for mark in all_of(EquityMarked, scene.send(clock(minutes)))]
-    assert marked == [at(1), at(4.2), at(5)]
+    assert marked == list(map(at, minutes_marked))
 
 
 # Against the ledger

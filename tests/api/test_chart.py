@@ -23,7 +23,6 @@ from quorum.reports.pages.tear_sheet import read_tear_sheet
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.rundir import RunDir
@@ -126,7 +125,9 @@ def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Pa
     (folder / "third.py").write_text(source.replace("risk_parity(covariance(returns))", "{'BTC': 0.3}"))
     assert quorum("replay", book, "--out", folder / "weights").code == 0
     timeline = read_timeline(folder / "weights")
-    marked = {candle_of(x.observed_at, 86_400): float(x.gross_exposure / x.equity) for x in timeline.of(EquityMarked)}
+    times, equity = RunDir(folder / "weights").curve("equity")
+    _, exposure = RunDir(folder / "weights").curve("gross_exposure")
+    marked = {candle_of(at, 86_400): share for at, share in zip(times.tolist(), exposure / equity, strict=True)}
     weights = chart_of(timeline, BTC, *timeline.priced, 500).weights
     assert weights
     held = dict(weights.held)[BTC]

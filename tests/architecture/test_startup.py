@@ -12,12 +12,12 @@ from quorum.cli.commands import COMMANDS
 from quorum.replay.code_version import this_software
 from tests.support.architecture.tree import ROOT
 
-SLOW = frozenset("jinja2 msgspec numba numpy pandas plotly pyarrow rich yaml".split())
+SLOW = frozenset("jinja2 msgspec numpy pandas plotly pyarrow rich yaml".split())
 """Packages that are slow to import."""
 NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "reports", "streams"}
 UNUSED = frozenset(
     """
-    aiohttp boto3 confluent_kafka cryptography faust loky numba pandas plotly.graph_objs prometheus_client
+    aiohttp boto3 confluent_kafka cryptography faust loky pandas plotly.graph_objs prometheus_client
     pyarrow.acero pyarrow.dataset unittest
     api archive.inspection connectors.models replay.audit research streams testkit
     """.split()
@@ -73,7 +73,7 @@ def test_detects_slow_packages_that_are_loaded() -> None:
 def test_the_server_starts_without_what_only_its_jobs_need() -> None:
     probe = "import sys, quorum.api.app as app; assert not {'numpy', 'pyarrow'} & sys.modules.keys(); "
     probe += "[__import__(f'quorum.api.{name}') for name in app.LATER]; "
-    probe += "assert not {'jinja2', 'numba', 'rich'} & sys.modules.keys()"
+    probe += "assert not {'jinja2', 'rich'} & sys.modules.keys()"
     subprocess.run([sys.executable, "-c", probe], cwd=ROOT, check=True)
 
 
@@ -82,8 +82,8 @@ def test_a_replay_or_a_sweep_starts_without_arrow_functions() -> None:
     subprocess.run([sys.executable, "-c", probe + "assert 'pyarrow.compute' not in sys.modules"], cwd=ROOT, check=True)
 
 
-def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:
-    assert "numba" not in loaded("--version", prints=str(this_software()))
+def test_the_version_is_the_one_that_audits_name() -> None:
+    assert loaded("--version", prints=str(this_software()))
 
 
 def test_a_command_with_paths_texts_and_flags_converts_no_value() -> None:

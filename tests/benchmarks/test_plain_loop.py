@@ -11,7 +11,7 @@ import pytest
 from benchmarks.speed import BOOK, INSTRUMENT
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import write_bars
-from quorum.research.experiments.sweep import sweep
+from tests.support.research.sweeps import sweep
 
 
 def test_fills_and_final_equity_are_those_of_the_plain_loop(tmp_path: Path) -> None:

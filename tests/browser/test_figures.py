@@ -14,8 +14,8 @@ from quorum.display.formats import MINUS, percent
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.sweep import MAX_LABELLED, STOPPED
+from quorum.reports.pages.sweep_page import write_sweep_page
 from quorum.research.experiments.sweep import settings_of
-from quorum.research.experiments.sweep_runner import write_sweep_page
 from quorum.research.gap.chain import Gap, Link, Part
 from quorum.research.gap.page import write_gap
 from quorum.schemas.book.parse import Scalar

@@ -26,7 +26,7 @@ QUORUM = str(Path(sys.executable).with_name("quorum"))
 SWEEP = "sweep", "book.yaml", "--vary", "risk.order_pct=5,10", "--to", "2024-01-01T06", "--workers", "2"
 IMPATIENT = "from quorum.replay import rule_check\nrule_check.MAX_CPU_S = 0.5\n"
 """Shortens the limit inside the check's own process."""
-LIBRARIES = "loky multiprocessing msgspec numba numpy typer yaml".split()
+LIBRARIES = "loky multiprocessing msgspec numpy typer yaml".split()
 
 
 @pytest.fixture(autouse=True)
@@ -83,12 +83,6 @@ def test_a_voter_imports_nothing_through_an_empty_entry_of_pythonpath(monkeypatc
         models={"mine": {"kind": "python", "code": "voter.py"}}, analysts={"models": ["mine"]}, consensus={"agree": 1}
     )
     assert (quorum("models", "test", "book.yaml", "--within", "600").code, ran.exists()) == (0, False)
-
-
-def test_numba_takes_no_settings_from_the_working_directory() -> None:
-    Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0\nnum_threads: 0")
-    program = "from quorum.research.experiments.sweep_loops import config; print(config.CACHE_DIR, config.BOUNDSCHECK)"
-    assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
 
 
 def test_an_experiment_writes_through_no_link() -> None:

@@ -12,7 +12,7 @@ from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import QUOTE, TRADE, Frame, Row
 from quorum.agents.desk import Desk
 from quorum.agents.series.define import Bar
-from quorum.agents.skipping import skip
+from quorum.agents.skipping import skip_ticks
 from quorum.agents.step import see
 from quorum.replay import engine
 from quorum.schemas.events.decisions import BreakerTripped
@@ -58,10 +58,10 @@ def test_skipping_equals_taking_each_tick(
     frame, counts = ticks(seed, tuple(each.id for each in book.instruments)), []
 
     def counted(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
-        counts.append(skip(desk, frame, lo, hi) - lo)
+        counts.append(skip_ticks(desk, frame, lo, hi) - lo)
         return lo + counts[-1]
 
-    monkeypatch.setattr(engine, "skip", counted)
+    monkeypatch.setattr(engine, "skip_ticks", counted)
     monkeypatch.setattr(engine, "ROWS_AT_ONCE", 64)  # keep trying to skip, also while stops move often
     skipping = replayed(book, by_volume, frame)
     monkeypatch.setattr(engine, "FEWEST_SKIPPED", TICKS + 1)

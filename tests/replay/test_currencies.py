@@ -16,9 +16,10 @@ from quorum.agents.common.changes import Outstanding, _money_refusal, change_ref
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderFilled, forced_by
+from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import import_bars, summary_of, write_book
 from tests.support.replay.currencies import DAYS, SONY, YEN, import_lean, in_yen, logged
@@ -151,25 +152,27 @@ def test_twelve_years_of_real_rates_agree_with_a_plain_cash_book(
         "venue": {"taker_bps": 1},
     }
     summary_of(write_book(tmp_path, [], "LONG if up > 0 else SHORT", "up=roc(40)", instruments=instruments, **terms))
-    fills, marks = logged(tmp_path, "journal", OrderFilled), logged(tmp_path, "portfolio", EquityMarked)
+    fills = logged(tmp_path, "journal", OrderFilled)
+    times, curve = RunDir(tmp_path / "run").curve("equity")
+    marks = list(zip(times[1:].tolist(), curve[1:], strict=True))
     cash, held, last, worst = (
         defaultdict(float, {home: 100_000.0}),
         defaultdict[str, float](float),
         dict[str, float](),
         0.0,
     )
-    for event in sorted(fills + marks, key=lambda each: each.seq):
+    for at, event in sorted([(fill.observed_at, fill) for fill in fills] + marks, key=lambda each: each[0]):
         if isinstance(event, OrderFilled):
             bought = float(event.quantity) * (1 if event.side == "buy" else -1)
             held[event.key[:6]] += bought
             cash[event.key[3:6]] -= (bought + abs(bought) / 10_000) * float(event.price)
             continue
-        last |= closes[str(date(1970, 1, 1) + timedelta(seconds=event.observed_at // 10**9 - 1))]
+        last |= closes[str(date(1970, 1, 1) + timedelta(seconds=at // 10**9 - 1))]
         rate = {"EUR": 1.0, "USD": 1 / last["EURUSD"], "GBP": 1 / last["EURGBP"]}
         if home == "USD":
             rate = {"USD": 1.0, "GBP": last.get("GBPUSD", last["EURUSD"] / last["EURGBP"])}
         equity = sum(cash[name] * rate[name] for name in cash) + sum(held[x] * last[x] * rate[x[3:]] for x in held)
-        worst = max(worst, abs(equity - float(event.equity)))
+        worst = max(worst, abs(equity - event))
     print(f"{len(fills)} fills, {len(marks)} marks, largest difference {worst:.1e} {home}")  # noqa: T201
     assert (len(fills) > 500, len(marks) > 4000, worst < 1e-5) == (True, True, True)
     assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0

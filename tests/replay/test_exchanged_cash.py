@@ -15,6 +15,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import import_bars, summary_of, write_book
 from tests.support.replay.actions import bars
@@ -110,7 +111,8 @@ def test_twelve_years_of_spy_abroad_agree_with_a_plain_loop(
         return str(date(1970, 1, 1) + timedelta(at // NS_PER_DAY))
 
     fills = [(day_of(each.occurred_at), each) for each in logged(tmp_path, "journal", OrderFilled)]
-    marks = {day_of(each.observed_at - 1): each for each in logged(tmp_path, "portfolio", EquityMarked)}
+    times, curve = RunDir(tmp_path / "run").curve("equity")
+    marks = {day_of(at - 1): equity for at, equity in zip(times[1:].tolist(), curve[1:], strict=True)}
     cash, collateral, held, rate, close, errors = 100_000.0, 0.0, 0.0, 1.0, 0.0, []
     for day in sorted({*spy, *rates}):
         for fill in (each for at, each in fills if at == day):
@@ -121,10 +123,10 @@ def test_twelve_years_of_spy_abroad_agree_with_a_plain_loop(
             cash += (dollars - collateral) / rate
         rate, close = rates[day][3] if day in rates else rate, spy[day][3] if day in spy else close
         if day in marks:
-            errors.append(abs(cash + (collateral + held * close) / rate - float(marks[day].equity)))
+            errors.append(abs(cash + (collateral + held * close) / rate - marks[day]))
     assert (len(fills) > 300, len(errors) > 3000, max(errors) < 1e-4) == (True, True, True)
     trips = csv.DictReader((tmp_path / "run" / "round_trips.csv").read_text().splitlines())
-    last = marks[max(marks)]
+    last = logged(tmp_path, "portfolio", EquityMarked)[-1]
     earned = sum(float(each["gross_pnl"]) - float(each["fees"]) for each in trips)
     assert 100_000 + earned == pytest.approx(float(last.equity - last.unrealised_pnl), abs=1e-4)
     assert sources(tmp_path)["exchange rates"]

@@ -18,7 +18,7 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings, Sources
-from quorum.research.experiments.sweep import book_with, settings_of, sweep
+from quorum.research.experiments.sweep import book_with, settings_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -39,6 +39,7 @@ from tests.support.replay.market import Market, book_of
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.replay.questions import MODELS, asking, quiet
 from tests.support.replay.recording import edit, of_kind, record, replayed, with_gaps
+from tests.support.research.sweeps import sweep
 from tests.support.tiers import sized
 
 MODES: tuple[Mode, ...] = ("consensus", "override", "advisory")
@@ -205,10 +206,10 @@ def _archived(market: Market, root: Path) -> Path:
 def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path: Path) -> None:
     archive, data = _archived(quiet(1), tmp_path / "archive"), msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20]})
-    asked = list(sweep(data, varied, Sources(archive=archive), 1))
-    assert list(sweep(data, varied, Sources(archive=archive, verdicts=run), 1)) == asked
+    asked = sweep(data, varied, Sources(archive=archive), 1)
+    assert sweep(data, varied, Sources(archive=archive, verdicts=run), 1) == asked
     only_recorded = data | {"on_unrecorded": "fail"}
-    recorded = list(sweep(only_recorded, varied, Sources(archive=archive, verdicts=run), 1))
+    recorded = sweep(only_recorded, varied, Sources(archive=archive, verdicts=run), 1)
     assert [replace(each, trial=None) for each in recorded] == [replace(each, trial=None) for each in asked]
     assert len({outcome.end_equity for outcome in asked}) == len(asked)
 
@@ -217,7 +218,7 @@ def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path
 def test_a_sweep_reuses_the_verdicts_of_its_first_run(asked: list[str], tmp_path: Path) -> None:
     sources, data = Sources(archive=_archived(quiet(1), tmp_path)), msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20], "consensus.agree": [1, 2], "features.ema_fast": [4, 5]})
-    together = list(sweep(data, varied, sources, 1))
+    together = sweep(data, varied, sources, 1)
     shared = len(asked)
     assert together == [outcome for setting in varied for outcome in sweep(data, [setting], sources, 1)]
     assert shared < (len(asked) - shared) / 2

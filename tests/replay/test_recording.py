@@ -20,7 +20,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.pages.results import Summary
-from quorum.research.experiments.sweep import SharedData, ask_models, book_with, settings_of
+from quorum.research.experiments.sweep import SharedData, book_with, settings_of
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (
@@ -35,6 +35,7 @@ from quorum.storage.cassette import read_cassette
 from quorum.storage.rundir import RunDir
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.cassettes import MODELS, bars, book, model, record, replay
+from tests.support.research.sweeps import ask_for_sweep
 
 pytestmark = pytest.mark.slow
 
@@ -314,9 +315,9 @@ def test_a_sweep_calls_models_once_for_all_settings(scene: Scene) -> None:
     }
     settings = settings_of({"risk.order_pct": (5, 10, 20)})
     sources = Sources(archive=scene.root / "archive", cassette=scene.root / "cassette")
-    (bill,) = ask_models(data, settings, sources, lambda _: None, lambda _: None, threading.Event())
+    (bill,) = ask_for_sweep(data, settings, sources)
     assert bill.startswith("Models cost $0.")
-    assert ask_models(data, settings, sources, lambda _: None, lambda _: None, threading.Event()) == []
+    assert ask_for_sweep(data, settings, sources) == []
     calls = scene.calls()
     assert calls >= QUESTIONS
     shared_data = SharedData(sources, book_with(data, settings[0]))
@@ -336,7 +337,7 @@ def test_a_sweep_raises_if_answers_are_missing(scene: Scene) -> None:
     }
     sources = Sources(archive=scene.root / "archive", cassette=scene.root / "cassette")
     with pytest.raises(QuorumError, match="questions to model 'one' have no answer: over budget"):
-        ask_models(data, [{}], sources, lambda _: None, lambda _: None, threading.Event())
+        ask_for_sweep(data, [{}], sources)
 
 
 def test_a_damaged_cassette_raises_without_calling_models(scene: Scene) -> None:

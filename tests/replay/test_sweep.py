@@ -17,12 +17,13 @@ from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import Outcome, SettingsWatch, ranked, without_effect
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.results import Summary
-from quorum.research.experiments.sweep import book_with, settings_of, sweep
+from quorum.research.experiments.sweep import book_with, settings_of
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import build_book
 from tests.support.replay.fake_run import book_of
+from tests.support.research.sweeps import sweep
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SOURCES = Sources(archive=EXAMPLES / "archive", end_ns=1_704_240_000_000_000_000)
@@ -38,7 +39,7 @@ def data() -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def outcomes(data: dict[str, Any]) -> list[Outcome]:
-    return list(sweep(data, settings_of(VARIED), SOURCES, workers=1))
+    return sweep(data, settings_of(VARIED), SOURCES, workers=1)
 
 
 @pytest.mark.slow
@@ -79,7 +80,7 @@ def test_reports_whether_each_run_traded_to_the_end(data: dict[str, Any]) -> Non
 @pytest.mark.slow
 def test_reports_settings_without_effect_and_the_reason(data: dict[str, Any]) -> None:
     varied = {"risk.order_pct": [5, 20], "venue.maker_bps": [0, 9], "features.rsi": [14], "text.max_chars": [400, 401]}
-    outcomes = list(sweep(data, settings_of(varied), SOURCES, workers=1))
+    outcomes = sweep(data, settings_of(varied), SOURCES, workers=1)
     assert list(without_effect(outcomes)) == [
         "venue.maker_bps changed nothing: no order rested at the venue, so every fill paid the taker fee.",
         "text.max_chars changed nothing: all its values gave the same figures.",
@@ -106,15 +107,15 @@ def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
 
 @pytest.mark.slow
 def test_the_number_of_processes_does_not_change_outcomes(data: dict[str, Any], outcomes: list[Outcome]) -> None:
-    shared = list(sweep(data, settings_of(VARIED), SOURCES, workers=2))
-    assert msgspec.json.encode(shared) == msgspec.json.encode(outcomes)
+    shared = sweep(data, settings_of(VARIED), SOURCES, workers=2)
+    assert shared == outcomes
 
 
 @pytest.mark.slow
 def test_runs_with_different_model_settings_do_not_share_answers(data: dict[str, Any]) -> None:
     slow = {"models.trend.latency_ms": [20, 3_600_000]}
     fast, late = sweep(data, settings_of(slow), SOURCES, workers=1)
-    alone = next(sweep(data, settings_of({"models.trend.latency_ms": [3_600_000]}), SOURCES, workers=1))
+    alone = sweep(data, settings_of({"models.trend.latency_ms": [3_600_000]}), SOURCES, workers=1)[0]
     assert (late.orders, late.end_equity) == (alone.orders, alone.end_equity)
     assert late.end_equity != fast.end_equity
 
@@ -155,15 +156,15 @@ def test_lists_all_combinations_with_the_last_setting_changing_fastest() -> None
 
 def test_rejects_an_invalid_setting_before_any_run(data: dict[str, Any]) -> None:
     with pytest.raises(BookError, match=r"order_pct.*\(with risk.order_pct -1\)"):
-        next(sweep(data, [{"risk.order_pct": 5}, {"risk.order_pct": -1}], SOURCES, workers=1))
+        sweep(data, [{"risk.order_pct": 5}, {"risk.order_pct": -1}], SOURCES, workers=1)
     with pytest.raises(BookError, match="unknown field `order_pc`"):
-        next(sweep(data, [{"risk.order_pc": 5}], SOURCES, workers=1))
+        sweep(data, [{"risk.order_pc": 5}], SOURCES, workers=1)
 
 
 def test_rejects_a_setting_path_that_does_not_exist(data: dict[str, Any]) -> None:
     for place in ("name.first", "instruments.7.lot_size", "instruments.first.lot_size"):
         with pytest.raises(BookError, match=place):
-            next(sweep(data, [{place: 5}], SOURCES, workers=1))
+            sweep(data, [{place: 5}], SOURCES, workers=1)
 
 
 def test_rejects_too_many_combinations() -> None:
@@ -173,12 +174,12 @@ def test_rejects_too_many_combinations() -> None:
 
 def test_rejects_varying_instrument_ids(data: dict[str, Any]) -> None:
     with pytest.raises(BookError, match="cannot vary instrument ids or text keys"):
-        list(sweep(data, settings_of({"instruments.0.id": ["BTC/USD@synthetic", "ETH/USD@synthetic"]}), SOURCES, 1))
+        sweep(data, settings_of({"instruments.0.id": ["BTC/USD@synthetic", "ETH/USD@synthetic"]}), SOURCES, 1)
 
 
 def test_rejects_a_missing_archive(data: dict[str, Any], tmp_path: Path) -> None:
     with pytest.raises(ArchiveError):
-        next(sweep(data, settings_of(VARIED), Sources(archive=tmp_path / "none"), workers=2))
+        sweep(data, settings_of(VARIED), Sources(archive=tmp_path / "none"), workers=2)
 
 
 @pytest.mark.parametrize("path", ["mark_every_min", "periods_per_year"])

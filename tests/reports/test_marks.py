@@ -1,34 +1,57 @@
-"""The equity that a sweep computes is the one that a replay reports."""
+"""The equity curve that is derived from a backtest's few marks equals the one that a mark in every interval gives."""
 
 from __future__ import annotations
 
-from decimal import Decimal
-
-from hypothesis import given
-from hypothesis import strategies as st
+import numpy as np
+import pytest
 from msgspec.structs import replace
 
-from quorum.reports.handlers import handlers_of
-from quorum.reports.measures.equity_marks import Marking, Priced, marked_equity
-from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from tests.support.agents.builders import make_book
-from tests.support.schemas.samples import sparse
+from quorum.agents.desk import Desk
+from quorum.reports.measures.equity_marks import Marks
+from quorum.reports.measures.price_samples import PriceSampler
+from quorum.research.experiments.sweep import SweepLog
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.execution import OrderFilled
+from tests.support.simulation.harness import backtest_scenario, logged
+from tests.support.simulation.hostile import Scenario
+from tests.support.simulation.outside import Candidates
 
-BOOK = make_book()
-INSTRUMENT = BOOK.instruments[0].id
-AMOUNTS = st.decimals(-(10**9), 10**9, places=8)
 
-
-@given(st.lists(st.tuples(AMOUNTS, st.booleans()), max_size=20), st.integers(0, 40), st.integers(0, 200))
-def test_a_sweep_has_the_equity_of_a_replay(marks: list[tuple[Decimal, bool]], first: int, length: int) -> None:
-    events: list[EquityMarked | PositionChanged] = []
-    for n, (cash, has_fill) in enumerate(marks, 1):
-        events.append(replace(sparse(EquityMarked), observed_at=10 * n * NS_PER_MIN, equity=cash))
-        events += [replace(sparse(PositionChanged), instrument=INSTRUMENT, quantity=cash, cash=cash)] * has_fill
-    run = BOOK, 0, Priced(first * NS_PER_MIN, (first + length) * NS_PER_MIN), {INSTRUMENT: 0.3}
-    marking = Marking()
+def replayed(scenario: Scenario) -> tuple[Marks, list[object], int]:
+    """Return a run's curve, what its venue and its breakers did, and the number of marks in its log."""
+    events = logged(scenario, Candidates(scenario))
+    log = SweepLog()
     for event in events:
-        handlers_of(Marking)[type(event)](marking, event)
-    expected, found = marking.marks(*run), marked_equity(events, *run)
-    assert (found[0].tolist(), found[1].tolist()) == (expected.times.tolist(), expected.equity.tolist())
+        log.derived(event)
+    sampler = PriceSampler(scenario.book)
+    sampler.process(scenario.frame, len(scenario.frame))
+    marks = log.marking.marks(scenario.book, events[0].observed_at, sampler.prices(), log.watch.actions)
+
+    facts: list[object] = [(x.observed_at, x.key, x.quantity, x.price) for x in events if type(x) is OrderFilled]
+    facts += [(x.observed_at, x.rule, round(x.value, 6)) for x in events if type(x) is BreakerTripped]
+    return marks, facts, sum(type(each) is EquityMarked for each in events)
+
+
+def marked_often(seed: int) -> Scenario:
+    scenario = backtest_scenario(seed)
+    return scenario._replace(book=replace(scenario.book, mark_every_min=min(5 * scenario.bar_min, 1_440)))
+
+
+@pytest.mark.slow
+@pytest.mark.sample(20)
+@pytest.mark.parametrize("seed", range(200))
+def test_fills_breakers_and_curve_do_not_depend_on_the_marks(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    derived, facts, _ = replayed(marked_often(seed))
+    monkeypatch.setattr(Desk, "needs_regular_ticks", True)
+    marked, facts_with_marks, _ = replayed(marked_often(seed))
+
+    assert facts == facts_with_marks
+    for one, other in zip(derived, marked, strict=True):
+        np.testing.assert_allclose(one, other, rtol=1e-9, atol=1e-9 * derived.equity[0])
+
+
+def test_a_backtest_logs_fewer_marks_than_its_curve_has_points() -> None:
+    curve, facts, logged_marks = replayed(marked_often(1))
+    assert facts
+    assert logged_marks < len(curve.times) / 2

@@ -95,7 +95,7 @@ def test_time_before_the_first_price_does_not_lengthen_the_run(tmp_path: Path) -
     run.mark(START + 5 * NS_PER_DAY + 59 * NS_PER_MIN)
     summary = finish(run.write(), {}, report=False)
     assert (summary.start, summary.days) == ("2017-01-05T00:59:00.000Z", 1.0)
-    assert pq.read_table(tmp_path / "run" / "equity.parquet").num_rows == 2
+    assert pq.read_table(tmp_path / "run" / "equity.parquet").num_rows == 26  # its start, each full hour, its end
 
 
 def test_the_last_of_two_simultaneous_marks_counts(tmp_path: Path) -> None:

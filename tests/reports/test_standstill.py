@@ -80,7 +80,7 @@ def test_a_stopped_run_is_measured_up_to_the_stop_and_not_annualized(tmp_path: P
 
 
 def test_a_run_that_stops_between_two_marks_is_not_measured_up_to_the_next(tmp_path: Path) -> None:
-    run, stop = FakeRun(tmp_path, book_of(BTC)), START + 5 * NS_PER_DAY // 4
+    run, stop = FakeRun(tmp_path, book_of(BTC, mark_every_min=1440)), START + 5 * NS_PER_DAY // 4
     for day in range(4):
         at = START + day * NS_PER_DAY
         run.price(BTC, at, 100.0)

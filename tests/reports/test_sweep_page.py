@@ -11,10 +11,10 @@ from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.figures import HeatMap, LineChart
-from quorum.reports.pages.sweep import MAX_ROWS, sweep_charts
+from quorum.reports.pages.sweep import sweep_charts
+from quorum.reports.pages.sweep_page import MAX_ROWS, write_sweep_page
 from quorum.research.charts import sweep_chart
 from quorum.research.experiments.sweep import settings_of
-from quorum.research.experiments.sweep_runner import write_sweep_page
 from quorum.schemas.book.parse import Scalar
 from tests.support.replay.fake_run import book_of
 

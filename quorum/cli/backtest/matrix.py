@@ -10,10 +10,12 @@ from loky import cpu_count
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
 from quorum.display.formats import measured, short_labels
 from quorum.replay.process_pool import LocalPool, Pool
+from quorum.reports.measures.sweep_outcomes import HOW_PROVED
 from quorum.research.experiments.experiment import check_periods, count_rows, preview_of, price_sentence
 from quorum.research.experiments.folds import Folds, folds_of
 from quorum.research.experiments.matrix_file import load_plan
-from quorum.research.experiments.outputs import PAGE, run_into, shown_metrics
+from quorum.research.experiments.outputs import PAGE, run_into
+from quorum.research.experiments.page import shown_metrics
 from quorum.research.experiments.plan import Plan
 from quorum.research.experiments.summary import HOW_RANKED, Summary
 from quorum.schemas.errors import BookError
@@ -31,8 +33,6 @@ def run_matrix(
 
     Exits with code 1 if a backtest failed.
     """
-    if ray and workers:
-        raise BookError("--ray uses every core of the cluster; leave out --workers")
     plan = load_plan(matrix, overrides)
     folds, folder = folds_of(plan), out or Path("runs") / f"{matrix.stem}-experiment"
     cassette = matrix.parent / plan.matrix.cassette if plan.matrix.cassette else folder / "cassette"
@@ -84,11 +84,15 @@ def _print(summary: Summary) -> None:
     rows = []
     for rank, one in enumerate(best, start=1):
         figures = (measured(one.metrics.get(metric.name), metric.unit) for metric in metrics)
-        rows.append((one.excluded or str(rank), *map(str, one.setting.values()), *figures))
+        rows.append(
+            (one.excluded or str(rank), *map(str, one.setting.values()), *figures, "yes" if one.is_proved else "no")
+        )
     emphasize(summary.conclusion, summary.out_of_sample)
     title = f"\nin hindsight, by {summary.matrix.rank_by}: first {len(best)} of {len(summary.ranking):,}"
-    print_table(("", *short_labels(best[0].setting), *(metric.label for metric in metrics)), rows, title)
+    print_table(("", *short_labels(best[0].setting), *(metric.label for metric in metrics), "proved"), rows, title)
     if any(one.excluded for one in summary.ranking):
         say(HOW_RANKED)
+    if not all(one.is_proved for one in best):
+        say(HOW_PROVED)
     print_caveats(summary.caveats)
     say(*(f"{count:,} failed: {why}" for why, count in list(summary.failures.items())[:SHOWN]))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -21,16 +23,16 @@ if TYPE_CHECKING:
     from quorum.reports.measures.sweep_outcomes import Outcome
 
 SHOWN = 10
+SHOWN_EARLY = 5
 COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
-BOOK_WORKERS = 2
 _VARY = typer.Option(
     metavar="PATH=VALUES",
     help="A setting and its values, as FROM:TO:STEP or A,B,C. For example, risk.order_pct=1:20:1. Repeatable.",
 )
 _WORKERS = typer.Option(
     min=1,
-    help=f"Number of processes, each with the archive in memory. Default: {BOOK_WORKERS}, or one per core for"
-    " a matrix.",
+    help="Number of processes, each with the archive in memory. Default: 2 if the sweep takes more than a few seconds,"
+    " or one per core for a matrix.",
 )
 
 
@@ -50,19 +52,20 @@ def sweep(
         Path | None, typer.Option(help="Folder for the results. Default: runs/BOOK-sweep, or runs/MATRIX-experiment.")
     ] = None,
     workers: Annotated[int | None, _WORKERS] = None,
-    ray: Annotated[
-        str | None, typer.Option(metavar="auto|ADDRESS", help="For a matrix: run the backtests on a Ray cluster.")
-    ] = None,
+    ray: Annotated[str | None, typer.Option(metavar="auto|ADDRESS", help="Run the backtests on a Ray cluster.")] = None,
     estimate: Annotated[
         bool, typer.Option("--estimate", help="For a matrix: print its size and cost, and run nothing.")
     ] = False,
 ) -> None:
     """Backtest many settings, rank them, and say whether the best could be luck.
 
-    Given a book, the command backtests every combination of the values in --vary. Each row of the result equals `quorum
-    replay` with those settings. A question to a model that occurs in several rows is asked only once. Ctrl-C keeps the
-    finished rows, in FOLDER/partial if FOLDER has a finished sweep. `quorum replay FOLDER --row 1` turns the best row
-    into a full run, with a log and a report.
+    Given a book, the command backtests every combination of the values in --vary. A simple book is first screened in
+    floats, which takes milliseconds. The three best rows and two random ones are then proved: they run in the full
+    engine, and equal `quorum replay` with those settings. Any other book runs there with all its settings. A question
+    to a model that occurs in several rows is asked only once.
+
+    Ctrl-C keeps the finished rows, in FOLDER/partial if FOLDER has a finished sweep. `quorum replay FOLDER --row 1`
+    turns the best row into a full run, with a log and a report.
 
     A matrix is a YAML file that describes a larger experiment (docs/guides/experiments.md). It can also vary books,
     models, periods, seeds and samples, and its `validation` tests the best settings out of sample. Repeat the command
@@ -77,11 +80,13 @@ def sweep(
         from quorum.connectors.files.strict_yaml import read_yaml
         from quorum.replay.settings import Sources
         from quorum.research.experiments.sweep import settings_of
-        from quorum.research.experiments.sweep_runner import PAGE, run_sweep
+        from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
         from quorum.storage.book.files import build_book, read_settings
         from quorum.storage.book.read_errors import reading
-        from quorum.storage.study import STUDY_FILES, newest_study
+        from quorum.storage.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
 
+    if ray and workers:
+        raise BookError("--ray uses every core of the cluster; leave out --workers")
     with reading(file):
         written = read_yaml(file)
     if isinstance(written, dict) and "books" in written:  # no book has that setting
@@ -90,7 +95,7 @@ def sweep(
         refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")
         run_matrix(file, overrides, out, workers, ray, estimate)
         return
-    refuse_options(ctx, "a book, only to a matrix", "ray", "estimate")
+    refuse_options(ctx, "a book, only to a matrix", "estimate")
     data = read_settings(file, overrides, archive)
     if not vary:
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
@@ -99,36 +104,65 @@ def sweep(
     settings = settings_of(varied)
     sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)
     folder = out or Path("runs") / f"{file.stem}-sweep"
-    with interruptible(f"nothing was written to {folder}"):
-        outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
+    if ray:
+        from quorum.cli.backtest.matrix import pool_of
+
+        sources = sources.resolved()  # workers run in another folder
+    sweeper = Sweeper(data, settings, sources, partial(build_book, path=file))
+    pool = pool_of(ray, None) if ray else local_pool(workers)
+    with interruptible(f"nothing was written to {folder}"), closing(pool):
+        outcomes, verdict, is_interrupted = sweeper.run_into(folder, pool, _print_screened)
+
     _print(outcomes, verdict)
     say(newest_study(folder) / PAGE)
-    tell_kept(folder, newest_study(folder), STUDY_FILES["sweep"])
-    if len(outcomes) < len(settings):
+    tell_kept(folder, newest_study(folder), (*STUDY_FILES["sweep"], f"{UNFINISHED}/{BACKTESTS}"))
+    if is_interrupted:
         fail(f"interrupted; {len(outcomes)} of {len(settings)} settings are complete", code=INTERRUPTED)
+    if all(each.failure for each in outcomes):
+        fail()
+
+
+def _print_screened(outcomes: Sequence[Outcome]) -> None:
+    from quorum.reports.measures.sweep_outcomes import ranked
+
+    _print_rows(ranked(outcomes)[:SHOWN_EARLY], f"{len(outcomes):,} settings are screened; now proving the best")
+    say("")
 
 
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     """Print the verdict, the best settings, the settings without effect, and the failures."""
-    from quorum.cli.backtest.replay_summary import figure
-    from quorum.display.formats import short_labels
-    from quorum.reports.measures.sweep_outcomes import HOW_RANKED, ranked, sweep_caveats
+    from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
-    labels = short_labels(outcomes[0].setting)
+    emphasize(verdict.sentence)
+    if best:
+        _print_rows(best, f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else "")
+    if not all(each.traded_to_the_end for each in best):
+        say(HOW_RANKED)
+    if not all(each.is_proved for each in best):
+        say(HOW_PROVED)
+    print_caveats((*verdict.caveats, *sweep_caveats(outcomes)))
+    say(*sorted({f"failed: {each.failure}" for each in outcomes if each.failure}))
+
+
+def _print_rows(best: Sequence[Outcome], title: str) -> None:
+    from quorum.cli.backtest.replay_summary import figure
+    from quorum.display.formats import short_labels
+
+    def stopped(outcome: Outcome) -> str:
+        if outcome.stopped:
+            return outcome.stopped.at[:10]
+        return "no" if outcome.fills else "no trade"
+
     rows = (
         (
             *map(str, each.setting.values()),
             *(figure(each.metrics.get(name)) for name in COLUMNS),
             f"{each.orders:,}",
-            each.stopped.at[:10] if each.stopped else "no" if each.fills else "no trade",
+            stopped(each),
+            "yes" if each.is_proved else "no",
         )
         for each in best
     )
-    emphasize(verdict.sentence)
-    title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else ""
-    print_table((*labels, "return %", "drawdown %", "Sharpe", "orders", "stopped"), rows, title)
-    if not all(each.traded_to_the_end for each in best):
-        say(HOW_RANKED)
-    print_caveats((*verdict.caveats, *sweep_caveats(outcomes)))
-    say(*sorted({f"failed: {each.failure}" for each in outcomes if each.failure}))
+    headings = *short_labels(best[0].setting), "return %", "drawdown %", "Sharpe", "orders", "stopped", "proved"
+    print_table(headings, rows, title)

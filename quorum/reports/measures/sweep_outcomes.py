@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Literal, NamedTuple
 
 import msgspec
+import numpy as np
 
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.pessimistic import pessimistic_caveat
@@ -95,7 +96,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Trading days since 1970, to the end of the data even if trading stopped before."""
     utc_days: tuple[int, ...] = ()
     """The day in UTC on which each of them ends, by which experiments cut their windows; empty if it is the same."""
-    returns: tuple[float, ...] = ()
+    returns: Sequence[float] = ()
     """The book's return on each of the days, as a fraction."""
     market: tuple[float, ...] = ()
     """The return of buy and hold on each of the days."""
@@ -109,6 +110,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Measured only in an arena."""
     failure: str = ""
     """Why the run failed. The other results are then invalid."""
+    is_proved: bool = True
+    """Whether it comes from the full engine. A screened result has no caveats and no pessimistic return."""
 
     @property
     def cash_returns(self) -> tuple[float, ...]:
@@ -120,9 +123,16 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the book traded and could do so to the end of its run."""
         return self.fills > 0 and self.stopped is None
 
+    @property
+    def rank(self) -> tuple[bool, bool, float]:
+        """The key by which a sweep is sorted. It has no digits in which a screened result differs from its proof."""
+        return bool(self.failure), not self.traded_to_the_end, -float(f"{self.end_equity:.10g}")
+
 
 HOW_RANKED = "Ranked by end equity; a run that stopped trading early, or never traded, ranks below all others."
-_FIGURES = ("orders", "fills", "breakers", "fees", "end_equity", "metrics")
+HOW_PROVED = "A row that is not proved was screened in floats; the full engine has repeated the others."
+SCREENING_TOLERANCE = 1e-5
+"""Share of its equity by which a screened result may differ from that of the full engine, on any day."""
 
 
 def ranked(outcomes: Iterable[Outcome]) -> list[Outcome]:
@@ -131,12 +141,18 @@ def ranked(outcomes: Iterable[Outcome]) -> list[Outcome]:
     Runs that stopped trading early, or never traded, come last.
     """
     done = [outcome for outcome in outcomes if not outcome.failure]
-    return sorted(done, key=lambda outcome: (not outcome.traded_to_the_end, -outcome.end_equity))
+    return sorted(done, key=lambda outcome: outcome.rank)
 
 
 def _are_alike(outcomes: Sequence[Outcome]) -> bool:
     first = outcomes[0]
-    return all(getattr(one, name) == getattr(first, name) for one in outcomes[1:] for name in _FIGURES)
+    return all(
+        (each.orders, each.fills, each.breakers) == (first.orders, first.fills, first.breakers)
+        and np.allclose((each.fees, each.end_equity), (first.fees, first.end_equity), rtol=1e-9)
+        and each.days == first.days
+        and np.allclose(each.returns, first.returns, rtol=0, atol=1e-9)
+        for each in outcomes[1:]
+    )
 
 
 def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
@@ -148,7 +164,7 @@ def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
             others = tuple(value for name, value in outcome.setting.items() if name != place)
             groups.setdefault(others, []).append(outcome)
         if len(groups) < len(done) and all(map(_are_alike, groups.values())):
-            reasons = {outcome.unused.get(place, "") for outcome in done}
+            reasons = {outcome.unused.get(place, "") for outcome in done if outcome.is_proved}
             why = reasons.pop() if len(reasons) == 1 else ""
             yield f"{place} changed nothing: {why or 'all its values gave the same figures'}."
 

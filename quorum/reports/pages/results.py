@@ -159,11 +159,13 @@ def read_results(
     tally = tally or Tally.read(run)
     prices = prices or run.prices()
     facts = _as_stored(facts)
-    book, watch, trading, priced = tally.book, tally.watch, tally.trading, priced_of(prices)
+    book = tally.book
+    watch = tally.watch
+    trading = tally.trading
     first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
     if not isinstance(first, int):
         raise ArchiveError(f"{run.root}: {NO_EVENT}")
-    marks = tally.marking.marks(book, first, priced, {name: float(each[-1]) for name, (_, each) in prices.items()})
+    marks = tally.marking.marks(book, first, prices, watch.actions)
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
@@ -203,7 +205,7 @@ def unlogged(
 ) -> Unlogged:
     """Return the summary of a run without a log, which ended at `end` with this equity."""
     facts = _as_stored(facts)
-    orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
+    orders, span = log.counts[OrderRequested], (max(log.started_at or 0, Priced.of(prices).first), end)
     fields = _ended(book, watch, prices, span, equity, orders, None, facts, caveats.final_debt(equity, book.currency))
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
 
@@ -285,8 +287,3 @@ def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
     """Describe a run for the log of all backtests, which the test of luck uses to count how many were tried."""
     fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
     return trial_of(book, parse_iso(summary.start), parse_iso(summary.end), fills, summary.end_equity)
-
-
-def priced_of(prices: Prices) -> Priced:
-    """Return the times of a run's first and last price."""
-    return Priced.at([at for at, _ in prices.values() if len(at)])

@@ -19,8 +19,6 @@ from quorum.reports.pages.figures import HeatMap, Line, LineChart
 from quorum.reports.pages.tables import AMOUNT, COUNT, TEXT, Columns
 from quorum.schemas.book.parse import Scalar
 
-MAX_ROWS = 500
-"""Maximum number of rows in the page's table; sweep.csv has all of them."""
 MAX_PANELS = 12
 """Maximum number of heat maps on a page."""
 PANELS_ACROSS = 4
@@ -44,6 +42,7 @@ def outcome_columns(outcomes: Sequence[Outcome], **more: pa.DataType) -> Columns
     return {
         **{place: _setting_column(place, outcomes) for place in _places(outcomes)},
         **{name: (kind, partial(_of_outcome, name)) for name, kind in figures.items()},
+        "proved": (pa.bool_(), lambda x: None if x.failure else x.is_proved),
         "stopped_at": (TEXT, lambda x: x.stopped and x.stopped.at),
         "stopped_why": (TEXT, lambda x: x.stopped and x.stopped.why),
         "failure": (TEXT, lambda x: x.failure or None),

@@ -350,6 +350,14 @@ class Timeline:
         last = self._project(self.last_seq).equity(self.last_seq)
         return np.hstack([0, times, times.max(initial=self.now)]), np.hstack([float(cash), equity, float(last)])
 
+    def add_derived_marks(self, curve: Curve) -> None:
+        """Add the points that a backtest's equity curve has between the marks of its log."""
+        times, equity = curve
+        is_derived = ~np.isin(times, [mark.observed_at for mark in self._by_type[EquityMarked]])
+        is_derived[[0, -1]] = False  # `equity` adds the start and the end
+        self._old_marks = times[is_derived], equity[is_derived]
+        self._marks_version = -1
+
     def capital(self, times: Ints) -> Floats:
         """Return the factor by which deposits and withdrawals have scaled equity, at the times of `equity`."""
         factors = np.ones(len(times))

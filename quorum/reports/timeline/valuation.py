@@ -47,6 +47,8 @@ class Valuation:
         self._actions: dict[str, ActionApplied] = {}
         self._booked_at = 0
         """When anything but a price has last changed equity."""
+        self._booked_seq = 0
+        self._is_live = False
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -67,6 +69,7 @@ class Valuation:
         if isinstance(event, _MOVES_EQUITY):
             self.track_peak(event.seq, event.observed_at)
             self._booked_at = event.observed_at
+            self._booked_seq = event.seq
         if handler := _HANDLERS.get(type(event)):
             handler(self, event)
         if isinstance(event, accounting.PositionChanged):
@@ -121,8 +124,9 @@ class Valuation:
         self._midnight, self._cost_usd = began + NS_PER_DAY, ZERO
         if self._projection.day is None:
             self._projection.begin_day(now, ZERO)
-        elif NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN):  # no mark is due at midnight
-            self._projection.begin_day(began, subtract(self.equity(self._market.seq_by(began)), self.book.cash))
+        elif not (self._is_live and NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN) == 0):  # or its mark does it
+            seq = max(self._market.seq_by(began), self._booked_seq)
+            self._projection.begin_day(began, subtract(self.equity(seq), self.book.cash))
 
     def _price(self, instrument: str, seq: int) -> float | None:
         action, prices = self._actions.get(instrument), self._market.get(instrument)
@@ -254,6 +258,7 @@ class Valuation:
         before, equity = self.book, float(self.equity(event.seq))
         self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
         self.book = decoded_book(event.settings)
+        self._is_live = True
         self._follow_instruments()
         self._expire_signals(event.observed_at)
         paid = subtract(self.book.cash, before.cash)

@@ -22,11 +22,11 @@ from quorum.display.formats import moment
 from quorum.replay.cassette.find_questions import Estimate, Span, estimate
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.folds import Folds, Holdout
-from quorum.research.experiments.model_answers import asks, questions
+from quorum.research.experiments.model_answers import questions
 from quorum.research.experiments.plan import Candidate, Plan, Window, drawn
-from quorum.research.experiments.runner import Runner
+from quorum.research.experiments.runner import PROVED_BEST, Runner
 from quorum.research.experiments.scoring import Score, ranked, score, winner
-from quorum.research.experiments.sweep import archive_settings
+from quorum.research.experiments.sweep import archive_settings, asks
 from quorum.research.experiments.worker import failure
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -46,7 +46,7 @@ class Findings(NamedTuple):
 def count_rows(plan: Plan, folds: Folds) -> int:
     """Return the largest number of backtests that an experiment may need."""
     matrix = plan.matrix
-    candidates = len(plan.candidates()) * (matrix.search.trials if matrix.search else 1)
+    candidates = plan.count_candidates()
     windows = len(plan.periods) + sum(map(len, folds.training))
     return (candidates * windows + sum(map(len, folds.paths))) * matrix.seeds * matrix.samples
 
@@ -54,11 +54,7 @@ def count_rows(plan: Plan, folds: Folds) -> int:
 def run_experiment(runner: Runner, folds: Folds) -> Findings:
     """Run all of an experiment's backtests, and count each configuration in the log of trials for the test of luck."""
     plan = runner.plan
-    selections = [plan.periods, *folds.training]
-    ranking, *training = (
-        ranked(_score(runner, candidate, windows) for candidate in dict.fromkeys(tried))
-        for windows, tried in zip(selections, _try_candidates(runner, selections), strict=True)
-    )
+    ranking, *training = _rank_and_prove(runner, [plan.periods, *folds.training])
     record_trials(outcome.trial for one in ranking for outcome in runner.as_written(one.candidate))
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
@@ -70,6 +66,23 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
         market = markets[training[holdout.split][0].candidate.book]
         tested[holdout] = [_against(market, one, holdout.window) for one in outcomes]
     return Findings(ranking, training, tested)
+
+
+def _rank_and_prove(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Score]]:
+    """Rank the candidates on each set of windows. The first ranking's best few are proved, and the others' best one."""
+    plan = runner.plan
+    tried = _try_candidates(runner, selections)
+    while True:
+        rankings = [
+            ranked(_score(runner, candidate, windows) for candidate in dict.fromkeys(candidates))
+            for windows, candidates in zip(selections, tried, strict=True)
+        ]
+        best = [(one, selections[0]) for one in rankings[0][:PROVED_BEST]]
+        best += [(ranking[0], windows) for ranking, windows in zip(rankings, selections, strict=True)]
+        if not runner.prove(row for one, windows in best for row in plan.rows(one.candidate, windows)):
+            return rankings
+        if runner.has_disagreed:  # a search was misled too
+            tried = _try_candidates(runner, selections)
 
 
 def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, float]:
@@ -102,14 +115,16 @@ def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> l
     """Run candidates on each set of windows, and return them. Searches advance together, to keep all workers busy."""
     plan, listed = runner.plan, runner.plan.candidates()
     if plan.matrix.search is None:
-        runner.run([row for windows in selections for candidate in listed for row in plan.rows(candidate, windows)])
+        rows = [row for windows in selections for candidate in listed for row in plan.rows(candidate, windows)]
+        runner.run(rows, may_screen=True)
         return [listed] * len(selections)
     from quorum.research.experiments.search import Study  # noqa: PLC0415 - Optuna is an extra
 
     studies = [(n, Study(plan.matrix.search, base)) for n in range(len(selections)) for base in listed]
     tried: list[list[Candidate]] = [[] for _ in selections]
     while batches := [(n, study, batch) for n, study in studies if (batch := study.ask())]:
-        runner.run([row for n, _, batch in batches for one in batch for row in plan.rows(one, selections[n])])
+        rows = [row for n, _, batch in batches for one in batch for row in plan.rows(one, selections[n])]
+        runner.run(rows, may_screen=True)
         for n, study, batch in batches:
             study.tell(_score(runner, candidate, selections[n]).merit for candidate in batch)
             tried[n] += batch
@@ -119,7 +134,8 @@ def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> l
 def _score(runner: Runner, candidate: Candidate, windows: Sequence[Window]) -> Score:
     plan = runner.plan
     repeats = [[runner.outcomes[row] for row in repeat] for repeat in plan.repeats(candidate, windows)]
-    return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)
+    is_proved = all(outcome.is_proved for repeat in repeats for outcome in repeat)
+    return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)._replace(is_proved=is_proved)
 
 
 def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:

@@ -90,8 +90,8 @@ class Matrix(Section, frozen=True, kw_only=True):
     """The default is `cassette` in the experiment's folder."""
     budget_usd: Amount | None = None
     """Cap on all model calls of the experiment and its resumes. Without it, no hosted model is called."""
-    timeout_s: Count = 3600
-    """Longest time that one backtest may take."""
+    timeout_s: Count | None = 3600
+    """Longest time that one backtest may take; null for no limit."""
 
     def __post_init__(self) -> None:
         """Refuse axes that contradict each other."""

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.budget import CappedBudget
 from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
-from quorum.replay.cassette.find_questions import MOSTLY, Span, asked_outside, record_span, unanswered, unusable
+from quorum.replay.cassette.find_questions import MOSTLY, Span, record_span, unanswered, unusable
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.progress import asking_progress
@@ -28,11 +28,6 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
 from quorum.storage.cassette import read_entries
-
-
-def asks(book: Book) -> bool:
-    """Return whether a book has models that must be asked before its replay."""
-    return book.on_unrecorded == "ask" and bool(asked_outside(book))
 
 
 def questions(book: Book, span: Span) -> tuple[object, ...]:
@@ -48,6 +43,8 @@ def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: Reco
 
 class Asker:
     """Asks the models before an experiment's backtests, within one budget, and saves their answers in the cassette."""
+
+    verdicts = None
 
     def __init__(self, store: Store, cassette: Path, budget_usd: Decimal | None) -> None:
         """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""

@@ -14,27 +14,28 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.replay.process_pool import Pool
-from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.choice import write_choice
-from quorum.reports.pages.figures import Line, LineKind, ReturnsChart
-from quorum.reports.pages.run_report import write_page
-from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns
+from quorum.reports.pages.figures import Line, LineKind
+from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.tables import COUNT, TIME, arrow_table
 from quorum.research.experiments.experiment import Findings, count_rows, run_experiment
 from quorum.research.experiments.folds import Folds
 from quorum.research.experiments.model_answers import Asker
+from quorum.research.experiments.page import page_of
 from quorum.research.experiments.plan import SEEDED, Plan, Row
 from quorum.research.experiments.result_store import Store
 from quorum.research.experiments.runner import Runner, progress
-from quorum.research.experiments.scoring import DRAWDOWN, winner
-from quorum.research.experiments.summary import HOW_RANKED, Summary, choice_of, summarize
+from quorum.research.experiments.scoring import winner
+from quorum.research.experiments.summary import SUMMARY, Summary, choice_of, summarize
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
 
-RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
+RESULTS = "results.parquet"
+RETURNS = "row_returns.parquet"
+PAGE = "experiment.html"
 MAX_PATHS_DRAWN = 30
 
 
@@ -44,19 +45,15 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
     pq.write_table(_results(runner, folds, found, rows), folder / RESULTS, compression="zstd")
     pq.write_table(_returns([runner.outcomes[row] for row in rows]), folder / RETURNS, compression="zstd")
     write_choice(choice_of(runner, found.ranking), folder)
-    lines = _lines(runner, folds, found)
-    context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
-    write_page("experiment", folder / PAGE, [ReturnsChart(lines)], context | {"has_chart": bool(lines)})
-    ranking = [StudyRow(dict(each.setting), dict(each.metrics), each.excluded) for each in summary.ranking]
+    page_of(summary, _lines(runner, folds, found)).write(folder / PAGE)
+    ranking = [
+        StudyRow(dict(each.setting), dict(each.metrics), each.excluded, is_proved=each.is_proved)
+        for each in summary.ranking
+    ]
     verdict = f"{summary.conclusion} {summary.out_of_sample}".strip()
     ending = ending_of([bool(each.failure) for each in runner.outcomes.values()])
     Study("experiment", verdict, summary.caveats, ranking, ending=ending).write(folder)
     (folder / SUMMARY).write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
-
-
-def shown_metrics(summary: Summary) -> list[Metric]:
-    """Return the metrics that an experiment's ranking shows: the one ranked by, then return, drawdown and Sharpe."""
-    return [METRICS[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
 
 
 def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:

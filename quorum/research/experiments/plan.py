@@ -7,7 +7,7 @@ candidate is judged on all of them together.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import product
 from random import Random
 from typing import Any, NamedTuple
@@ -18,9 +18,12 @@ from quorum.archive.reader.files import Place
 from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.sweep import Build
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import LARGEST_PARAMETER, Book
 from quorum.schemas.book.parse import Scalar, with_values
+from quorum.schemas.errors import QuorumError
+from quorum.strategies.library import FOLLOWERS, follower, suffix_of
 
+PARAMETER = "strategy.with."
 SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 """Settings of the simulated exchange that a seed varies."""
 
@@ -77,6 +80,14 @@ class Plan:
     settings: Sequence[Setting]
     periods: tuple[Window, ...]
     periods_per_year: int
+    _built: dict[Candidate, Book] = field(default_factory=dict, init=False)
+    _first_of_kind: dict[object, Book] = field(default_factory=dict, init=False)
+    _files: dict[tuple[str, ...], object] = field(default_factory=dict, init=False)
+
+    def count_candidates(self) -> int:
+        """Return the number of configurations, including those that a search will add."""
+        listed = len(self.books) * (len(self.matrix.models) or 1) * len(self.settings)
+        return listed * (self.matrix.search.trials if self.matrix.search else 1)
 
     def candidates(self) -> list[Candidate]:
         """Return every combination of book, models and listed parameters."""
@@ -93,10 +104,48 @@ class Plan:
         return [row for repeat in self.repeats(candidate, windows) for row in repeat]
 
     def book(self, candidate: Candidate) -> Book:
-        """Build the book of one configuration, with its models and parameters applied. Raises BookError."""
+        """Return the book of one configuration, with its models and parameters applied. Raises QuorumError.
+
+        Books that differ only in their strategy's parameters, or in the signal that they follow, are built only once.
+        """
+        if candidate not in self._built:
+            own = {path: value for path, value in candidate.parameters if _is_of_strategy(path, value)}
+            others = tuple((path, None if path in own else value) for path, value in candidate.parameters)
+            kind = candidate.book, candidate.models, others
+            if kind not in self._first_of_kind:
+                self._first_of_kind[kind] = self._build(candidate)
+            self._built[candidate] = _with_strategy(self._first_of_kind[kind], own)
+        return self._built[candidate]
+
+    def _build(self, candidate: Candidate) -> Book:
         file = self.books[candidate.book]
         with_models = with_values(file.data, self.matrix.models.get(candidate.models, {}))
-        return file.build(with_values(with_models, dict(candidate.parameters)))
+        book = file.build(with_values(with_models, dict(candidate.parameters)))
+
+        # A search builds books for hours, and must not compare two edits of a file.
+        names = tuple(
+            str(value) for path, value in candidate.setting.items() if type(value) is str or path in FOLLOWERS
+        )
+        files = book.code, book.analysts.prompt
+        if self._files.setdefault(names, files) != files:
+            raise QuorumError(f"{book.name}: its code or prompt was edited during the experiment; run it again")
+        return book
+
+
+def _is_of_strategy(path: str, value: Scalar) -> bool:
+    is_number = not isinstance(value, str) and abs(value) <= LARGEST_PARAMETER
+    return path in FOLLOWERS or (path.startswith(PARAMETER) and is_number)
+
+
+def _with_strategy(book: Book, values: Setting) -> Book:
+    """Return a book with other values for what `_is_of_strategy` accepts. No other setting depends on those."""
+    strategy = book.strategy
+    for path, value in values.items():
+        if path in FOLLOWERS:
+            strategy = replace(strategy, rule=follower(FOLLOWERS[path], suffix_of(value)))
+        else:
+            strategy = replace(strategy, settings=strategy.settings | {path.removeprefix(PARAMETER): float(value)})
+    return replace(book, strategy=strategy)
 
 
 def drawn(book: Book, seed: int, sample: int) -> Book:

@@ -50,7 +50,13 @@ class Store:
 
     def add(self, key: str, answers: str, outcome: Outcome) -> None:
         """Save a backtest's result under its `Job.key`. `answers` is the digest of the cassette that it read."""
-        self._execute("REPLACE INTO outcomes VALUES (?, ?, ?)", key, answers, msgspec.msgpack.encode(outcome))
+        encoded = msgspec.msgpack.encode(outcome, enc_hook=list)
+        self._execute("REPLACE INTO outcomes VALUES (?, ?, ?)", key, answers, encoded)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no result is stored."""
+        return not self._execute("SELECT 1 FROM outcomes LIMIT 1")
 
     def first(self, name: str, value: str) -> str:
         """Save `value` under `name` unless that name already has one, and return the saved value."""
@@ -66,5 +72,5 @@ class Store:
             return self._database.execute(statement, values).fetchall()
         except sqlite3.DatabaseError as error:
             if error.sqlite_errorcode == sqlite3.SQLITE_BUSY:
-                raise ArchiveError(f"{self.folder}: another process is running this experiment; wait for it") from None
+                raise ArchiveError(f"{self.folder}: another process is running this sweep; wait for it") from None
             raise ArchiveError(f"{self.folder / BACKTESTS}: {error}; choose another folder with --out") from None

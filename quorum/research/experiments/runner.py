@@ -1,116 +1,258 @@
-"""Runs an experiment's backtests in worker processes, and reuses stored results whose inputs have not changed.
+"""Runs the backtests of a sweep, an experiment or an arena: screens them, proves some, and stores what is proved.
 
-A failed backtest is reported but not stored, so the next run tries it again.
+A stored result is reused while its inputs have not changed. A failed backtest is reported but not stored, so the next
+run tries it again.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from array import array
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+from typing import Protocol
 
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.archive.reader.files import Place
 from quorum.display.console import Bar
 from quorum.replay.cassette.find_questions import Span, asked_outside
 from quorum.replay.process_pool import DIED, Pool
 from quorum.replay.settings import Sources
-from quorum.reports.measures.sweep_outcomes import Outcome
-from quorum.research.experiments.model_answers import Asker, asks
+from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE, Outcome
+from quorum.research.experiments import worker
 from quorum.research.experiments.plan import Candidate, Plan, Row, drawn
 from quorum.research.experiments.result_store import Store
-from quorum.research.experiments.sweep import archive_settings
-from quorum.research.experiments.worker import Job, backtest, cassette_history, code_digest, data_digest, failure
+from quorum.research.experiments.sweep import archive_settings, asks
+from quorum.research.experiments.worker import Job, cassette_history, code_digest, data_digest, failure
+from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import encode
 from quorum.schemas.errors import QuorumError
 
+PROVED_BEST = 3
+PROVED_AT_RANDOM = 2
+"""Numbers of screened configurations that the full engine repeats. With no more than these in all, none is screened."""
+REASONS_NAMED = 3
 Advance = Callable[[int, int], None]
-"""Receives the number of backtests that just ended, and of rows that turned out to need none."""
+"""Receives the number of backtests that just ended, and by how many the total has shrunk or, if negative, grown."""
+
+
+class Answers(Protocol):
+    """Where backtests find the answers of models."""
+
+    @property
+    def verdicts(self) -> Place | None:
+        """Recorded answers, which come before the cassette's."""
+
+    @property
+    def cassette(self) -> Path | None:
+        """The folder to which new answers are added."""
+
+    def ask(self, book: Book, span: Span, /) -> str:
+        """Ask what a backtest will need, and return why answers are missing, or "" if none is."""
 
 
 class Runner:
-    """Runs an experiment's backtests, each distinct one only once, and stores their results."""
+    """Runs backtests on a pool of processes, each distinct one only once.
+
+    Attributes:
+        outcomes: The result of each row so far.
+        books: The books of the rows that have a valid one.
+        replayed: Number of backtests that were screened or run now, and not loaded from the store.
+    """
 
     def __init__(
-        self, plan: Plan, store: Store, pool: Pool, asker: Asker, advance: Advance, *, scores_votes: bool = False
+        self,
+        plan: Plan,
+        store: Store | None,
+        pool: Pool,
+        answers: Answers,
+        advance: Advance,
+        *,
+        scores_votes: bool = False,
     ) -> None:
-        self.plan, self._scores_votes = plan, scores_votes
-        self._store, self._pool, self._asker, self._advance = store, pool, asker, advance
+        """Without a `store`, nothing is kept for a later run. `scores_votes` adds `Outcome.votes`."""
+        self.plan = plan
         self.outcomes: dict[Row, Outcome] = {}
         self.books: dict[Row, Book] = {}
-        """The books of the rows that have a valid one."""
         self.replayed = 0
-        self._built: dict[Candidate, Book] = {}
-        self._files: dict[tuple[str, ...], object] = {}
+        self._store = store
+        self._pool = pool
+        self._answers = answers
+        self._advance = advance
+        self._scores_votes = scores_votes
         self._digests: dict[tuple[object, ...], str] = {}
+        self._newest = Outcome(setting={})
 
-    def run(self, rows: Sequence[Row]) -> None:
-        """Run these backtests, or load their stored results, and add the results to `outcomes`."""
-        waiting: dict[Job, list[Row]] = defaultdict(list)
-        for row in dict.fromkeys(row for row in rows if row not in self.outcomes):
-            try:
-                waiting[self._job(row)].append(row)
-            except QuorumError as error:
-                self.outcomes[row] = failure(str(error))
-        history = cassette_history(self._asker.cassette)
-        jobs = []
-        for job, alike in waiting.items():
-            if outcome := self._without_replay(job, self.books[alike[0]], history):
-                self.outcomes |= dict.fromkeys(alike, outcome)
-            else:
-                jobs.append(job)
-        self._advance(0, len(rows) - len(jobs))
-        jobs.sort(key=lambda job: job.data)
-        answers = cassette_history(self._asker.cassette)[-1]
-        sent = [job._replace(answers=answers) if job.sources.cassette else job for job in jobs]
-        for index, result in self._pool.run(backtest, sent):
-            outcome = result or failure(f"{DIED}, or it took longer than timeout_s")
-            if not outcome.failure:
-                self._store.add(sent[index].key, sent[index].answers, outcome)
-            self.outcomes |= dict.fromkeys(waiting[jobs[index]], outcome)
-            self.replayed += 1
-            self._advance(1, 0)
+        self._handed_over: dict[Row, str] = {}
+        self._disproved: Row | None = None
+        self._has_sampled = False
+
+    def run(self, rows: Sequence[Row], *, may_screen: bool = False) -> None:
+        """Run these backtests, or load their stored results, and add the results to `outcomes`.
+
+        With `may_screen`, some results may be unproved. The caller then passes its best rows to `prove`.
+        """
+        new = [row for row in dict.fromkeys(rows) if row not in self.outcomes]
+        self._advance(0, len(rows) - len(new))
+        if may_screen and not self._disproved and self.plan.count_candidates() > PROVED_BEST + PROVED_AT_RANDOM:
+            self._screen(new)
+        self._replay([row for row in new if row not in self.outcomes])
+
+    def prove(self, best: Iterable[Row]) -> bool:
+        """Repeat the screened ones among these rows in the full engine, and on the first call some random ones too.
+
+        Return whether `outcomes` have changed, so that the caller must run and rank its rows again. If a proof
+        disagrees, all screened results are dropped, and nothing more is screened.
+        """
+        screened = {row: outcome for row, outcome in self.outcomes.items() if not outcome.is_proved}
+        chosen = [row for row in dict.fromkeys(best) if row in screened]
+        if not self._has_sampled:
+            others = sorted(screened.keys() - chosen, key=repr)
+            chosen += Random(0).sample(others, min(PROVED_AT_RANDOM, len(others)))  # noqa: S311 - it must repeat
+            self._has_sampled = True
+        self._advance(0, -len(chosen))
+        self._replay(chosen)
+
+        self._disproved = self._disproved or next((x for x in chosen if not agree(screened[x], self.outcomes[x])), None)
+        if self._disproved and chosen:
+            self._advance(0, -len(self.outcomes))
+            self.outcomes = {row: outcome for row, outcome in self.outcomes.items() if outcome.is_proved}
+        return bool(chosen)
+
+    @property
+    def has_disagreed(self) -> bool:
+        """Whether a proof has disagreed with its screened result."""
+        return self._disproved is not None
+
+    def caveats(self) -> Iterator[str]:
+        """Yield why rows ran in the full engine and were not screened."""
+        if self._disproved and not self.outcomes[self._disproved].failure:
+            values = ", ".join(f"{place} {value}" for place, value in self._disproved.candidate.parameters)
+            yield (
+                f"Screening disagreed with the full engine (with {values}), so all rows ran in the full engine. If the"
+                " strategy is not random, please report this."
+            )
+        reasons = Counter(
+            why for row, why in self._handed_over.items() if row in self.outcomes and not self.outcomes[row].failure
+        )
+        for why, count in sorted(reasons.items(), key=lambda each: (-each[1], each[0]))[:REASONS_NAMED]:
+            yield f"{count:,} of {len(self.outcomes):,} rows ran in the full engine, which is slower, because {why}."
 
     def as_written(self, candidate: Candidate) -> list[Outcome]:
         """Return a configuration's result in each period, without random variations of costs or answers."""
         return [self.outcomes[row] for row in self.plan.repeats(candidate, self.plan.periods)[0]]
 
-    def _book(self, candidate: Candidate) -> Book:
-        """Build a candidate's book once. A search builds books for hours, and must not compare two edits of a file."""
-        if candidate not in self._built:
-            book = self.plan.book(candidate)
-            names = tuple(value for value in candidate.setting.values() if isinstance(value, str))
-            files = book.code, book.analysts.prompt
-            if self._files.setdefault(names, files) != files:
-                raise QuorumError(
-                    f"{candidate.book}: its code or prompt was edited during the experiment; run it again"
-                )
-            self._built[candidate] = book
-        return self._built[candidate]
-
-    def _job(self, row: Row) -> Job:
-        candidate, (start, end, warm_from, _) = row.candidate, row.window
-        book = self.books[row] = drawn(self._book(candidate), row.seed, row.sample)
-        cassette = self._asker.cassette if asked_outside(book) else None
+    def job(self, row: Row) -> Job:
+        """Return what a worker needs for a row. Raises QuorumError if its book is invalid or it has no data."""
+        start, end, warm_from, _ = row.window
+        book = drawn(self.plan.book(row.candidate), row.seed, row.sample)
+        self.books[row] = book
         sources = Sources(
-            archive=self.plan.books[candidate.book].archive, start_ns=start, end_ns=end, cassette=cassette
+            archive=self.plan.books[row.candidate.book].archive,
+            start_ns=start,
+            end_ns=end,
+            verdicts=self._answers.verdicts,
+            cassette=self._answers.cassette if asked_outside(book) else None,
         )
         data = sources, warm_from, archive_settings(book)
         if data not in self._digests:
             self._digests[data] = data_digest(sources, warm_from, book)
-        job = Job(encode(book), sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
+        job = Job(book, sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
         return job._replace(scores_votes=self._scores_votes)
 
-    def _without_replay(self, job: Job, book: Book, history: list[str]) -> Outcome | None:
+    def _jobs(self, rows: Sequence[Row]) -> list[tuple[Job, list[Row]]]:
+        """Return the distinct jobs of some rows, each with its rows, sorted by their data. Invalid rows fail here."""
+        jobs: dict[str, Job] = {}
+        rows_of = defaultdict[str, list[Row]](list)
+        for row in rows:
+            try:
+                job = self.job(row)
+            except QuorumError as error:
+                self._note([row], failure(str(error)))
+                continue
+            key = job.key
+            jobs[key] = job
+            rows_of[key].append(row)
+        return sorted(((job, rows_of[key]) for key, job in jobs.items()), key=lambda each: each[0].data)
+
+    def _screen(self, rows: Sequence[Row]) -> None:
+        allowed = []
+        for job, alike in self._jobs(rows):
+            try:
+                check_allowed(job.book)
+                allowed.append((job, alike))
+            except NeedsEngineError as error:
+                self._handed_over |= dict.fromkeys(alike, str(error))
+
+        for index, result in self._pool.run(worker.screen, [job for job, _ in allowed]):
+            alike = allowed[index][1]
+            if isinstance(result, str):
+                self._handed_over |= dict.fromkeys(alike, result)
+            else:
+                self._note(alike, result, is_new=True)
+
+    def _replay(self, rows: Sequence[Row]) -> None:
+        history = cassette_history(self._answers.cassette)
+        missing = []
+        for job, alike in self._jobs(rows):
+            if outcome := self._without_replay(job, history):
+                self._note(alike, outcome)
+            else:
+                missing.append((job, alike))
+
+        answers = cassette_history(self._answers.cassette)[-1]
+        sent = [job._replace(answers=answers) if job.sources.cassette else job for job, _ in missing]
+        for index, result in self._pool.run(worker.backtest, sent):
+            if self._store and result and not result.failure:
+                self._store.add(sent[index].key, sent[index].answers, result)
+            self._note(missing[index][1], result, is_new=True)
+
+    def _without_replay(self, job: Job, history: list[str]) -> Outcome | None:
         """Return the stored outcome, or ask the models and return a failure if answers are missing.
 
         A book that had all its answers is not affected by later ones. One that goes on without them may be.
         """
+        book = job.book
         sources = job.sources
-        stored = self._store.find(job.key, history[-1:] if sources.cassette and not asks(book) else history)
+        usable = history[-1:] if sources.cassette and not asks(book) else history
+        stored = self._store.find(job.key, usable) if self._store else None
         if stored or not asks(book):
             return stored
-        missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns))
+        missing = self._answers.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns))
         return failure(missing) if missing else None
+
+    def _note(self, rows: Sequence[Row], outcome: Outcome | None, *, is_new: bool = False) -> None:
+        """Keep the outcome of some rows. None means that its process has died."""
+        if outcome is None:
+            outcome = failure(f"{DIED}, or it took longer than timeout_s" if self.plan.matrix.timeout_s else DIED)
+
+        # Only its own returns take room. The days and the market's returns are mostly those of the outcome before.
+        names = "days", "utc_days", "market", "cash"
+        same = {name: getattr(self._newest, name) for name in names}
+        same = {name: each for name, each in same.items() if each == getattr(outcome, name)}
+        outcome = replace(outcome, returns=array("d", outcome.returns), **same)
+        if outcome.days:
+            self._newest = outcome
+
+        self.outcomes |= dict.fromkeys(rows, outcome)
+        self.replayed += is_new
+        self._advance(is_new, len(rows) - is_new)
+
+
+def agree(screened: Outcome, proved: Outcome) -> bool:
+    """Return whether a screened outcome has the trades of the full engine's, and nearly its equity on every day."""
+
+    def facts(outcome: Outcome) -> tuple[object, ...]:
+        return outcome.failure, outcome.trades, outcome.fills, outcome.traded_to_the_end, outcome.days
+
+    if facts(screened) != facts(proved):
+        return False
+    growth = [np.cumprod(1 + np.asarray(each.returns)) for each in (screened, proved)]
+    return np.allclose(growth[0], growth[1], rtol=SCREENING_TOLERANCE, atol=0)
 
 
 @contextmanager

@@ -33,6 +33,8 @@ class Score(NamedTuple):
     """The metric to rank by, signed so that higher is better. None if it cannot win."""
     spread: tuple[float, float] | None = None
     """Lowest and highest value of that metric among seeds and samples."""
+    is_proved: bool = True
+    """Whether all its backtests ran in the full engine."""
 
 
 def score(candidate: Candidate, repeats: Sequence[Sequence[Outcome]], rank_by: RankBy, periods_per_year: int) -> Score:

@@ -31,6 +31,7 @@ from quorum.schemas.base import NS_PER_DAY
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
 MAX_WINDOWS_NAMED = 3
+SUMMARY = "experiment_summary.json"
 
 
 class Entry(msgspec.Struct, frozen=True):
@@ -40,6 +41,7 @@ class Entry(msgspec.Struct, frozen=True):
     metrics: Metrics
     spread: tuple[float, float] | None
     excluded: str
+    is_proved: bool
 
 
 class SplitResult(msgspec.Struct, frozen=True):
@@ -95,6 +97,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
             *_test_caveats(found),
             *restart_caveats(runner, folds, found),
             *_cold_caveats(runner, folds, found),
+            *runner.caveats(),
         ],
         verdict=verdict,
         rows=len(runner.outcomes),
@@ -109,7 +112,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
 
 
 def _entry(one: Score) -> Entry:
-    return Entry(one.candidate.setting, one.metrics, one.spread, one.excluded)
+    return Entry(one.candidate.setting, one.metrics, one.spread, one.excluded, one.is_proved)
 
 
 def _dates(window: Window) -> str:

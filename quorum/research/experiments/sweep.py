@@ -1,49 +1,48 @@
-"""Runs one book over one archive with many settings. Shared work is done once.
+"""Backtests one book after another on the same data, which is read once.
 
-Each worker process decodes the archive once. Settings share the answers to their questions, and each loads its strategy
-anew. Each outcome equals that of `quorum replay` with the same book. If numba is installed, plain books take
-`sweep_shortcut.py`, and the core then repeats the best of them.
+Books share the answers to their questions, and each loads its strategy anew. An outcome of the full engine equals that
+of `quorum replay` with the same book.
 """
 
 from __future__ import annotations
 
 import threading
+from array import array
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
-from contextlib import closing
-from functools import cache, cached_property, partial
-from importlib.util import find_spec
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import cache, partial
 from itertools import accumulate, product
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.consensus.prompt import instruction_of
 from quorum.archive.reader.archive import archived_inputs, open_archive
-from quorum.archive.reader.series import may_read_series
 from quorum.replay.backtest import Backtest, Data, check_bars
+from quorum.replay.cassette.find_questions import Span, asked_outside, check_answered, record_span
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
-from quorum.replay.process_pool import DIED, Result, Task, run_in_order
+from quorum.replay.process_pool import Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveats import of_columns, of_fallback, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
-from quorum.reports.measures.equity_marks import Priced, curve_of, marked_equity
+from quorum.reports.measures.equity_marks import Marking, curve_of
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.pessimistic import pessimistic_return_pct
-from quorum.reports.measures.price_samples import PriceSampler, price_times
-from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch, ranked
+from quorum.reports.measures.price_samples import PriceSampler
+from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
-from quorum.research.experiments.plain_books import is_plain
+from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.research.screening.screen import Screen
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
@@ -58,14 +57,10 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.rundir import Prices
 from quorum.storage.trial_log import trial_of
-from quorum.strategies.host.errors import described, own_traceback
-
-if TYPE_CHECKING:
-    from quorum.research.experiments.sweep_shortcut import Shortcut
+from quorum.strategies.columns.answers import ColumnsError
+from quorum.strategies.host.errors import AnswerError, described, own_traceback
 
 MAX_SETTINGS = 100_000
-CHECKED = 3
-"""Number of the shortcut's best outcomes that the core repeats."""
 MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
 Build = Callable[[dict[str, Any]], Book]
@@ -97,56 +92,18 @@ def book_with(data: dict[str, Any], setting: Setting, build: Build = parse_book)
     Raises BookError, which names the combination.
     """
     changed = with_values(data, setting)
-    try:
+    with with_setting_named(setting):
         return build(changed)
+
+
+@contextmanager
+def with_setting_named(setting: Setting) -> Iterator[None]:
+    """Add a combination of values to the message of a BookError."""
+    try:
+        yield
     except BookError as error:
         values = ", ".join(f"{place} {value}" for place, value in setting.items())
         raise BookError(f"{error} (with {values})") from None
-
-
-def sweep(
-    data: dict[str, Any], settings: Sequence[Setting], sources: Sources, workers: int, build: Build = parse_book
-) -> Generator[Outcome, None, None]:
-    """Backtest each combination of values in `settings` on `workers` processes, and yield the results in that order.
-
-    `data` is the parsed file of the book. All books are built and the archive is opened before the first run, so
-    BookError and ArchiveError are raised early. Closing the generator cancels the remaining runs. At the end, the best
-    results of the compiled fast path are repeated with the full engine, and QuorumError is raised if they differ.
-    """
-    yield from sweep_books([book_with(data, setting, build) for setting in settings], settings, sources, workers)
-
-
-def sweep_books(
-    books: Sequence[Book], settings: Sequence[Setting], sources: Sources, workers: int
-) -> Generator[Outcome, None, None]:
-    """Do what `sweep` does, given the book of each setting."""
-    if any("archive" in setting for setting in settings):
-        raise BookError("a sweep cannot vary the archive, because all runs share the same market data")
-    if any(archive_settings(book) != archive_settings(books[0]) for book in books):
-        raise BookError("a sweep cannot vary instrument ids or text keys, because all runs share the same market data")
-    tasks = list(zip(map(encode, books), settings, strict=True))
-    work, unchecked = partial(_outcome, may_cut=len(tasks) > CHECKED), list[Outcome]()
-    with closing(replay_each(work, tasks, sources, max(books, key=may_read_series), workers)) as results:
-        for setting, result in zip(settings, results, strict=True):
-            outcome, is_cut = result or (Outcome(setting=setting, failure=DIED), False)
-            if is_cut:
-                unchecked = ranked([*unchecked, outcome])[:CHECKED]
-            yield outcome
-    if unchecked:
-        shared = SharedData(sources, books[0])
-        for best in unchecked:
-            if shared.outcome(books[settings.index(best.setting)], best.setting) != best:
-                raise QuorumError(
-                    f"the sweep's shortcut and a replay disagree on {best.setting}; please report this, and sweep a"
-                    " matrix instead, which takes no shortcut"
-                )
-
-
-def _outcome(shared: SharedData, task: tuple[bytes, Setting], *, may_cut: bool) -> tuple[Outcome, bool]:
-    """Return the outcome of a book, and whether it is the shortcut's."""
-    book = msgspec.json.decode(task[0], type=Book)
-    found = shared.by_shortcut(book, task[1]) if may_cut else None
-    return found or shared.outcome(book, task[1]), found is not None
 
 
 def replay_each(
@@ -171,14 +128,17 @@ def _data_of_worker(sources: Sources, book: bytes) -> SharedData:
     return SharedData(sources, msgspec.json.decode(book, type=Book))
 
 
+def asks(book: Book) -> bool:
+    """Return whether a book has models that must be asked before its replay."""
+    return book.on_unrecorded == "ask" and bool(asked_outside(book))
+
+
 def ask_models(
-    data: dict[str, Any],
-    settings: Sequence[Setting],
+    books: Sequence[Book],
     sources: Sources,
     on_progress: Callable[[Progress], None],
     on_asked: Callable[[Reached], None],
     stopping: threading.Event,
-    build: Build = parse_book,
 ) -> list[str]:
     """Ask the models all questions of a sweep that have no recorded answer, and save the answers in the cassette.
 
@@ -188,9 +148,7 @@ def ask_models(
     compared.
     """
     from quorum.replay.cassette.ask_models import recorded_run  # noqa: PLC0415 - imports model clients
-    from quorum.replay.cassette.find_questions import Span, check_answered, record_span  # noqa: PLC0415 - imports model clients
 
-    books = [book_with(data, setting, build) for setting in settings]
     asking = [book for book in books if book.on_unrecorded == "ask" and parameters_of(book)]
     if sources.cassette is None or not asking:
         return []
@@ -221,9 +179,10 @@ class SharedData:
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
-        self._book, self._noted = book, source.unmodeled
+        self._noted = source.unmodeled
         self._sampled: dict[tuple[int, ...], tuple[Prices, TradingDays]] = {}
-        self._priced = Priced.at([*map(price_times, self.frames)])
+        self._screen = Screen(self.data)
+        self._screened_days: tuple[object, _Days] | None = None
 
     def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> Outcome:
         """Backtest a book with the full engine, and return its results, labeled with the varied values in `setting`.
@@ -244,71 +203,59 @@ class SharedData:
             if not own_traceback(error):
                 raise
             return Outcome(setting=setting, failure=" ".join([*getattr(error, "__notes__", ()), described(error)]))
-        closes = {each.name: each.market.price for each in run.desk.listed}
-        times, equity = marked_equity(log.accounts, book, log.first_clock, self._priced, closes)
+
+        prices, trading_days = self._prices(book)
+        watch = log.watch
+        times, equity, *_ = log.marking.marks(book, log.first_clock, prices, watch.actions)
+        start = int(times[0])
+        end = int(times[-1])
+        days = _Days(book, trading_days, times, total_return(prices, watch.actions))
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         closed_at, ends_open = log.round_trips()
-        counted = Outcome(
+        caveats = of_columns(run.doubted_columns()) | unmodeled(book, watch, prices, self._noted)
+        return replace(
+            days.outcome(book, equity, log.counts[OrderFilled], watch.stopped_at(start, end)),
             setting=setting,
             orders=log.counts[OrderRequested],
-            fills=log.counts[OrderFilled],
             breakers=log.counts[BreakerTripped],
             fees=float(changes[-1].total_fees) if changes else 0.0,
             trades=len(closed_at),
             ends_open=ends_open,
-        )
-        return self._measured(counted, run, log, times, equity, run.exchange.doubt)
-
-    @gc_paused()
-    def by_shortcut(self, book: Book, setting: Setting) -> Outcome | None:
-        """Backtest a book on the compiled fast path, or return None if it needs the full engine."""
-        if self.data.inputs or not self.frames or not is_plain(book) or not find_spec("numba"):
-            return None
-        try:
-            self._check_bars(book.features.bar_s)
-            run, log = Backtest(book, self.data), SweepLog()
-            traded = self._shortcut.trade(run)
-        except QuorumError:
-            return None
-        if traded is None:
-            return None
-        log.watch.holdings[book.instruments[0].id] = traded.holdings
-        counted = replace(traded.counted, setting=setting)
-        return self._measured(counted, run, log, traded.times, traded.equity, traded.doubt)
-
-    @cached_property
-    def _shortcut(self) -> Shortcut:
-        from quorum.research.experiments.sweep_shortcut import Shortcut  # noqa: PLC0415 - imports numba
-
-        return Shortcut(self.frames, calendars(self._book)[0])
-
-    def _measured(
-        self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats, doubt: float
-    ) -> Outcome:
-        """Complete an outcome that has only its counts. `doubt` is what pessimistic fills would have cost more."""
-        book, watch, (prices, days) = run.desk.book, log.watch, self._prices(run.desk.book)
-        start, end, cash = int(times[0]), int(times[-1]), days.cash_returns(times, book)
-        held = buy_and_hold(times, total_return(prices, watch.actions), book)
-        utc_days = (days.closes[days.first :] - 1) // NS_PER_DAY
-        return replace(
-            counted,
-            end_equity=float(equity[-1]),
-            metrics=measure(CURVE_METRICS, curve_of(book, days, times, equity, held, watch.stopped_at(start, end))),
-            pessimistic_return_pct=pessimistic_return_pct(book, float(equity[-1]), doubt),
+            pessimistic_return_pct=pessimistic_return_pct(book, float(equity[-1]), run.exchange.doubt),
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
             unfunded=tuple(watch.unfunded(book, end)),
-            unmodeled=of_columns(run.doubted_columns())
-            | unmodeled(book, watch, prices, self._noted)
-            | of_fallback(book)
-            | of_web_search(book),
-            days=tuple(days.counted.tolist()),
-            utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
-            returns=tuple(days.returns(times, equity).tolist()),
-            market=tuple(days.returns(times, held).tolist()),
-            cash=tuple(cash.tolist()) if cash.any() else (),
+            unmodeled=caveats | of_fallback(book) | of_web_search(book),
             warmed=run.warmed,
-            trial=trial_of(book, start, end, counted.fills, float(equity[-1])),
+        )
+
+    @gc_paused()
+    def screened(self, book: Book) -> Outcome:
+        """Return the unproved outcome of a book that `check_allowed` accepts. Raises NeedsEngineError."""
+        try:
+            self._check_bars(book.features.bar_s)
+            traded = self._screen.trade(book)
+        except Exception as error:
+            if not (isinstance(error, QuorumError | AnswerError | ColumnsError) or own_traceback(error)):
+                raise
+            raise NeedsEngineError("the run has failed") from error  # the engine says where and why
+
+        # These are the same for all settings, unless they vary the fees or the instruments.
+        market = self._screen.market_of(book)
+        key = market, book.cash, book.venue, book.instruments
+        if self._screened_days is None or self._screened_days[0] != key:
+            prices, trading_days = self._prices(book)
+            self._screened_days = key, _Days(book, trading_days, market.marks, total_return(prices, market.applied))
+
+        stopped, stopped_at = traded.stop(market.marks.item(0), market.marks.item(-1))
+        return replace(
+            self._screened_days[1].outcome(book, traded.equity, traded.fills, stopped_at),
+            orders=traded.orders,
+            fees=traded.fees,
+            trades=traded.trades,
+            ends_open=traded.ends_open,
+            stopped=stopped,
+            is_proved=False,
         )
 
     def _prices(self, book: Book) -> tuple[Prices, TradingDays]:
@@ -323,6 +270,38 @@ class SharedData:
         return self._sampled[key]
 
 
+class _Days:
+    """What does not depend on a book's trades: its days, and what holding its instruments or cash earns on them."""
+
+    def __init__(self, book: Book, days: TradingDays, times: Ints, prices: Prices) -> None:
+        """`times` are those of the equity curve, and `prices` include dividends."""
+        self._days = days
+        self._times = times
+        self._held = buy_and_hold(times, prices, book)
+        utc_days = (days.closes[days.first :] - 1) // NS_PER_DAY
+        cash = days.cash_returns(times, book)
+        self._blank = Outcome(
+            setting={},
+            days=tuple(days.counted.tolist()),
+            utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
+            market=tuple(days.returns(times, self._held).tolist()),
+            cash=tuple(cash.tolist()) if cash.any() else (),
+        )
+
+    def outcome(self, book: Book, equity: Floats, fills: int, stopped_at: int | None) -> Outcome:
+        """Return an outcome with all that follows from an equity curve."""
+        times = self._times
+        end_equity = float(equity[-1])
+        return replace(
+            self._blank,
+            fills=fills,
+            end_equity=end_equity,
+            metrics=measure(CURVE_METRICS, curve_of(book, self._days, times, equity, self._held, stopped_at)),
+            returns=array("d", self._days.returns(times, equity).tobytes()),
+            trial=trial_of(book, int(times[0]), int(times[-1]), fills, end_equity),
+        )
+
+
 class SweepLog:
     """A log that keeps equity marks, tracks when trading stops, and counts other events."""
 
@@ -332,6 +311,7 @@ class SweepLog:
         """Equity marks and changes of positions, in order."""
         self.counts = Counter[type[Event]]()
         self.first_clock = 0
+        self.marking = Marking()
         self.watch, self.settings = TradingWatch(), SettingsWatch()
 
     def journal(self, event: Event) -> None:
@@ -345,6 +325,10 @@ class SweepLog:
         """Keep equity marks and positions, and count all derived events but the marks."""
         if type(event) is EquityMarked or type(event) is PositionChanged:
             self.accounts.append(event)
+        if type(event) is EquityMarked:
+            self.marking.on_equity_marked(event)
+        elif type(event) is PositionChanged:
+            self.marking.on_position_changed(event)
         if type(event) is not EquityMarked:
             self._count(event)
 

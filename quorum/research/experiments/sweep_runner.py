@@ -1,112 +1,223 @@
-"""Runs a sweep from start to end: asks the models, replays, judges the best row, and writes the folder."""
+"""Runs a sweep from start to end: asks the models, screens and proves, judges the best row, and writes the folder."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
-from functools import partial
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from shutil import rmtree
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.display.console import fetch_progress
+from quorum.archive.reader.files import Place
+from quorum.replay.cassette.find_questions import Span
+from quorum.replay.process_pool import GradualPool, LocalPool, Pool
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
-from quorum.reports.luck.verdict import LIMITS, Verdict, explained
-from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
+from quorum.reports.luck.verdict import Verdict
+from quorum.reports.measures.sweep_outcomes import Outcome, Setting, ranked, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, choice_of_sweep, write_choice
-from quorum.reports.pages.run_report import write_page
-from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, outcome_columns, sweep_charts
+from quorum.reports.pages.sweep import outcome_columns
+from quorum.reports.pages.sweep_page import write_sweep_page
 from quorum.reports.pages.tables import write_csv
-from quorum.research.experiments.sweep import ask_models, book_with, sweep_books
+from quorum.research.experiments import worker
+from quorum.research.experiments.matrix_schema import Matrix
+from quorum.research.experiments.plan import BookFile, Plan, Row, Window
+from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, progress
+from quorum.research.experiments.sweep import Build, archive_settings, ask_models, with_setting_named
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
 from quorum.storage.atomic_folder import NewFolder
-from quorum.storage.book.files import build_book
-from quorum.storage.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
-from quorum.storage.swept_books import SweptBooks
+from quorum.storage.study import STUDY_FILES, UNFINISHED, Study, StudyRow, ending_of, publish_study
+from quorum.storage.swept_books import SweptBooks, SweptRow
 from quorum.storage.trial_log import record_trials
 from quorum.strategies.host.loading import is_function
 
-TABLE, PAGE = "sweep.csv", "sweep.html"
+TABLE = "sweep.csv"
+PAGE = "sweep.html"
+USUAL_WORKERS = 2
+OnScreened = Callable[[list[Outcome]], None]
 
 
-def run_sweep(
-    data: dict[str, Any],
-    path: Path,
-    settings: Sequence[Setting],
-    sources: Sources,
-    folder: Path,
-    workers: int,
-    build_book: Callable[..., Book] = build_book,
-) -> tuple[list[Outcome], Verdict]:
-    """Run a sweep with a progress bar, count its backtests in the log of trials, and write its results to `folder`.
+class Swept(NamedTuple):
+    """The outcomes of a sweep in the order of its settings, and the verdict on whether the best could be luck."""
 
-    Return the result of each combination, and the verdict on whether the best could be luck. `data` are the book's
-    settings as the file `path` would contain them. After Ctrl-C, only finished backtests count; without any, the
-    KeyboardInterrupt is raised and nothing is written. `newest_study` says where the results are.
+    outcomes: list[Outcome]
+    verdict: Verdict
+    is_interrupted: bool
+    """If so, some settings have no outcome, or the best are not proved."""
+
+
+class _Asked(NamedTuple):
+    """The answers of a sweep, whose models are asked before its first backtest."""
+
+    verdicts: Place | None
+    cassette: Path | None
+
+    def ask(self, _book: Book, _span: Span, /) -> str:
+        return ""
+
+
+def local_pool(workers: int | None) -> Pool:
+    """Return so many processes. By default, a sweep that takes only seconds stays in this one."""
+    if workers and workers > 1:
+        return LocalPool(workers)
+    return GradualPool(workers or USUAL_WORKERS)
+
+
+class Sweeper:
+    """One book with many settings, on one archive.
+
+    Attributes:
+        books: The book of each setting.
     """
-    build = partial(build_book, path=path)
-    book, of_models = build(data), []
-    if sources.cassette is not None:
+
+    def __init__(self, data: dict[str, Any], settings: Sequence[Setting], sources: Sources, build: Build) -> None:
+        """Build all books from `data`, the parsed file. Raises BookError, which names the first invalid setting."""
+        if any("archive" in setting for setting in settings):
+            raise BookError("a sweep cannot vary the archive, because all runs share the same market data")
+        self._sources = sources
+        self._runner: Runner | None = None
+        period = Window(sources.start_ns, sources.end_ns)
+        files = {"": BookFile(data, build, sources.archive)}
+        self._plan = Plan("", Matrix(books=("",), timeout_s=None), files, settings, (period,), periods_per_year=0)
+        self._rows = [Row(candidate, period, seed=0, sample=0) for candidate in self._plan.candidates()]
+
+        self.books: list[Book] = []
+        for row, setting in zip(self._rows, settings, strict=True):
+            with with_setting_named(setting):
+                self.books.append(self._plan.book(row.candidate))
+        shared = archive_settings(self.books[0])
+        if any(archive_settings(book) != shared for book in self.books):
+            raise BookError(
+                "a sweep cannot vary instrument ids or text keys, because all runs share the same market data"
+            )
+
+    def run(self, pool: Pool, store: Store | None, advance: Advance, on_screened: OnScreened | None = None) -> None:
+        """Screen or backtest every setting, and prove the best. Raises ArchiveError before the first backtest.
+
+        `on_screened` receives the outcomes as soon as all are known, if some of them are then to be proved.
+        """
+        runner = Runner(self._plan, store, pool, _Asked(self._sources.verdicts, self._sources.cassette), advance)
+        self._runner = runner
+        try:
+            worker.load_data(runner.job(self._rows[0]))
+            if not isinstance(pool, GradualPool):
+                worker.unload_data()
+
+            runner.run(self._rows, may_screen=True)
+            if on_screened and not all(outcome.is_proved for outcome in runner.outcomes.values()):
+                on_screened(self.outcomes)
+            while runner.prove(self._best_rows(runner)):
+                if runner.has_disagreed:
+                    runner.run(self._rows)
+        finally:
+            worker.unload_data()
+
+    @property
+    def outcomes(self) -> list[Outcome]:
+        """The outcomes so far, in the order of the settings."""
+        return [outcome for _, outcome in self._finished()]
+
+    def _finished(self) -> list[tuple[Book, Outcome]]:
+        found = self._runner.outcomes if self._runner else {}
+        rows = zip(self._rows, self.books, self._plan.settings, strict=True)
+        return [(book, replace(found[row], setting=setting)) for row, book, setting in rows if row in found]
+
+    def _best_rows(self, runner: Runner) -> list[Row]:
+        done = [row for row in self._rows if not runner.outcomes[row].failure]
+        return sorted(done, key=lambda row: runner.outcomes[row].rank)[:PROVED_BEST]
+
+    def run_into(self, folder: Path, pool: Pool, on_screened: OnScreened | None = None) -> Swept:
+        """Run with a progress bar, count the backtests in the log of trials, and write the results to `folder`.
+
+        After Ctrl-C, only finished backtests count; without any, the KeyboardInterrupt is raised and nothing is
+        written. `newest_study` says where the results are.
+        """
+        of_models = self._ask_models()
+        is_interrupted = True
+        with suppress(KeyboardInterrupt), self._store_in(folder) as store, progress(len(self._rows)) as advance:
+            self.run(pool, store, advance, on_screened)
+            is_interrupted = False
+        finished = self._finished()
+        if not (finished and self._runner):
+            raise KeyboardInterrupt("no setting is complete, so nothing was written")
+        pa.default_memory_pool().release_unused()  # the verdict needs the room that the market data had
+
+        outcomes = [outcome for _, outcome in finished]
+        record_trials(outcome.trial for outcome in outcomes)
+        choice = choice_of_sweep(self.books[0], outcomes)
+        verdict = choice.verdict() if choice else NO_RESULT
+        verdict = replace(verdict, caveats=(*verdict.caveats, *of_models, *self._runner.caveats()))
+        swept = Swept(outcomes, verdict, is_interrupted)
+
+        with NewFolder(folder, STUDY_FILES["sweep"]) as new:
+            write_choice(choice, new.path)
+            write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
+            write_sweep_page(self.books[0], outcomes, verdict, new.path / PAGE)
+            self._study(swept).write(new.path)
+            by_rank = sorted(finished, key=lambda each: each[1].rank)
+            results = [(book, _swept_row(outcome)) for book, outcome in by_rank]
+            SweptBooks.of(self._sources.replayed(), results).write(new.path)
+            publish_study(new)
+        return swept
+
+    def _ask_models(self) -> list[str]:
+        if self._sources.cassette is None:
+            return []
         stopping = threading.Event()
         with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked:
-            of_models = ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
-    outcomes: list[Outcome] = []
-    books = [book_with(data, setting, build) for setting in settings]
-    running = sweep_books(books, settings, sources, min(workers, len(settings)))
-    with closing(running), suppress(KeyboardInterrupt), fetch_progress("settings", len(settings)) as advance:
-        for outcome in running:
-            outcomes.append(outcome)
-            advance(1)
-    if not outcomes:
-        raise KeyboardInterrupt("no setting is complete, so nothing was written")
-    pa.default_memory_pool().release_unused()  # the verdict needs the room that the market data had
-    record_trials(outcome.trial for outcome in outcomes)
-    choice = choice_of_sweep(book, outcomes)
-    verdict = choice.verdict() if choice else NO_RESULT
-    verdict = replace(verdict, caveats=(*verdict.caveats, *of_models))
-    with NewFolder(folder, STUDY_FILES["sweep"]) as new:
-        write_choice(choice, new.path)
-        write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
-        write_sweep_page(book, outcomes, verdict, new.path / PAGE)
+            return ask_models(self.books, self._sources, on_progress, on_asked, stopping)
+
+    @property
+    def _has_function(self) -> bool:
+        return any(map(is_function, self.books[0].code))
+
+    @contextmanager
+    def _store_in(self, folder: Path) -> Iterator[Store | None]:
+        """Keep finished backtests until the sweep is complete, so that it can resume if it is cut short.
+
+        A later sweep computes everything anew, because a strategy may import files that have changed since.
+        """
+        if self._has_function or self._sources.verdicts:  # no digest tells whether these have changed
+            yield None
+            return
+        is_new = not folder.exists()
+        store = Store(folder / UNFINISHED)
+        is_needed = True
+        try:
+            yield store
+            is_needed = False
+        finally:
+            is_needed = is_needed and not store.is_empty
+            store.close()
+            if not is_needed:
+                rmtree(store.folder)
+            if is_new and not any(folder.iterdir()):
+                folder.rmdir()
+
+    def _study(self, swept: Swept) -> Study:
+        outcomes = swept.outcomes
+        ending = "unfinished" if swept.is_interrupted else ending_of([bool(each.failure) for each in outcomes])
         rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
-        caveats = [*verdict.caveats, *sweep_caveats(outcomes)]
-        is_replayable = not any(map(is_function, book.code))
-        is_interrupted = len(outcomes) < len(settings)
-        ending = "unfinished" if is_interrupted else ending_of([bool(each.failure) for each in outcomes])
-        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows)), is_replayable, ending).write(new.path)
-        book_of = dict(zip(map(id, outcomes), books, strict=False))  # Ctrl-C leaves fewer outcomes
-        results = [(book_of[id(each)], each.fills, each.end_equity, each.failure) for each in rows]
-        SweptBooks.of(sources.replayed(), results).write(new.path)
-        publish_study(new)
-    return outcomes, verdict
+        caveats = [*swept.verdict.caveats, *sweep_caveats(outcomes)]
+        return Study("sweep", swept.verdict.sentence, caveats, [*map(_study_row, rows)], not self._has_function, ending)
+
+
+def _swept_row(outcome: Outcome) -> SweptRow:
+    return SweptRow([], outcome.fills, outcome.end_equity, outcome.failure, outcome.is_proved)
 
 
 def _study_row(outcome: Outcome) -> StudyRow:
-    note = "" if outcome.traded_to_the_end else "stopped early" if outcome.fills else "never traded"
+    setting = dict(outcome.setting)
+    if outcome.failure:
+        return StudyRow({**setting}, {}, outcome.failure)
+    note = ""
+    if not outcome.traded_to_the_end:
+        note = "stopped early" if outcome.fills else "never traded"
     more = {"pessimistic_return_pct": outcome.pessimistic_return_pct, "trades": outcome.trades}
-    return StudyRow(dict(outcome.setting), {} if outcome.failure else outcome.metrics | more, outcome.failure or note)
-
-
-def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:
-    """Write the page with the settings and their results. Failed settings are counted and left out."""
-    done = ranked(outcomes)
-    context = {
-        "book": book.name,
-        "currency": book.currency,
-        "settings": len(outcomes),
-        "failed": len(outcomes) - len(done),
-        "places": list(done[0].setting) if done else [],
-        "rows": done[:MAX_ROWS],
-        "largest": max((abs(outcome.metrics.get("total_return_pct") or 0) for outcome in done[:MAX_ROWS]), default=0)
-        or 1,
-        "stopped": sum(not outcome.traded_to_the_end for outcome in done),
-        "sweep_caveats": [*verdict.caveats, *sweep_caveats(outcomes)],
-        "conclusion": {"sentence": verdict.sentence, "figures": list(explained(verdict)), "limits": LIMITS},
-        "how_ranked": HOW_RANKED,
-        "mark": STOPPED,
-    }
-    write_page("sweep", path, sweep_charts([outcome for outcome in outcomes if not outcome.failure]), context)
+    return StudyRow({**setting}, outcome.metrics | more, note, is_proved=outcome.is_proved)

@@ -6,6 +6,7 @@ A job has digests of everything besides its book that the result depends on: cod
 from __future__ import annotations
 
 import faulthandler
+from collections.abc import Callable
 from functools import cache
 from hashlib import sha256
 from pathlib import Path
@@ -16,17 +17,23 @@ from msgspec.structs import replace
 
 import quorum
 from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.series import may_read_series
 from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.replay.process_pool import Result
 from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.sweep import SharedData, archive_settings
 from quorum.research.experiments.vote_scores import VoteLog
-from quorum.schemas.book.book import Book, decode_book
+from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import QuorumError
 from quorum.storage.cassette import SUFFIX
 
 STDERR = 2
+_PACKAGES = "schemas agents strategies connectors archive storage replay reports".split()
+_PACKAGES += ["research/experiments", "research/screening"]
 
 
 class Job(NamedTuple):
@@ -34,11 +41,11 @@ class Job(NamedTuple):
     same.
     """
 
-    book: bytes
+    book: Book
     sources: Sources
     code: str
     data: str
-    timeout_s: int
+    timeout_s: int | None
     warm_from_ns: int = 0
     answers: str = ""
     scores_votes: bool = False
@@ -49,7 +56,7 @@ class Job(NamedTuple):
 
         The book contains its own code and prompt, and the digests of its models' files.
         """
-        return sha256(f"{self.code}{self.data}{self.scores_votes}".encode() + self.book).hexdigest()
+        return sha256(f"{self.code}{self.data}{self.scores_votes}".encode() + encode(self.book)).hexdigest()
 
 
 _loaded: dict[tuple[object, ...], SharedData] = {}
@@ -57,25 +64,45 @@ _loaded: dict[tuple[object, ...], SharedData] = {}
 
 
 def backtest(job: Job) -> Outcome:
-    """Run one backtest of an experiment, and return its result. An error is returned as the result's `failure`.
+    """Run one backtest in the full engine, and return its result. An error is returned as the result's `failure`.
 
     The whole process exits if the backtest takes longer than `job.timeout_s`.
     """
-    faulthandler.dump_traceback_later(job.timeout_s, exit=True, file=STDERR)  # works inside compiled code, too
+
+    def replay(shared: SharedData) -> Outcome:
+        log = VoteLog(job.book, shared.frames) if job.scores_votes else None
+        outcome = shared.outcome(job.book, {}, log)
+        return replace(outcome, votes=log.votes()) if log else outcome
+
+    return _guarded(job, replay)
+
+
+def screen(job: Job) -> Outcome | str:
+    """Do what `backtest` does without the full engine, or return why the book needs it."""
+
+    def screened(shared: SharedData) -> Outcome | str:
+        try:
+            return shared.screened(job.book)
+        except NeedsEngineError as error:
+            return str(error)
+
+    return _guarded(job, screened)
+
+
+def _guarded(job: Job, work: Callable[[SharedData], Result]) -> Result | Outcome:
+    if job.timeout_s:
+        faulthandler.dump_traceback_later(job.timeout_s, exit=True, file=STDERR)  # works inside compiled code, too
     try:
         if job.code != code_digest():
             return failure(f"Quorum or its libraries differ on {gethostname()}; install the same versions everywhere")
-        book = decode_book(job.book)
-        shared = _shared_data(job, book)
-        log = VoteLog(book, shared.frames) if job.scores_votes else None
-        outcome = shared.outcome(book, {}, log)
-        return replace(outcome, votes=log.votes()) if log else outcome
+        return work(load_data(job))
     except QuorumError as error:
         return failure(str(error))
     except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever a row raises, the others go on
         return failure(f"{type(error).__name__}: {error}")
     finally:
-        faulthandler.cancel_dump_traceback_later()
+        if job.timeout_s:
+            faulthandler.cancel_dump_traceback_later()
 
 
 def failure(why: str) -> Outcome:
@@ -83,9 +110,12 @@ def failure(why: str) -> Outcome:
     return Outcome(setting={}, failure=why)
 
 
-def _shared_data(job: Job, book: Book) -> SharedData:
+def load_data(job: Job) -> SharedData:
+    """Return a job's data, which this process keeps until a job needs other data. Raises QuorumError."""
     sources = job.sources
-    key = sources, job.data, job.answers, book.name, archive_settings(book)  # commands are read by the book's name
+    book = job.book
+    # Commands are read by the book's name.
+    key = sources, job.data, job.answers, book.name, archive_settings(book), may_read_series(book)
     if key not in _loaded:
         _loaded.clear()
         shared = SharedData(sources, book, job.warm_from_ns)
@@ -97,6 +127,11 @@ def _shared_data(job: Job, book: Book) -> SharedData:
     return _loaded[key]
 
 
+def unload_data() -> None:
+    """Free the data that this process has kept."""
+    _loaded.clear()
+
+
 @cache
 def code_digest() -> str:
     """Return a digest of Quorum's code and the library versions on which a backtest's result depends.
@@ -104,7 +139,7 @@ def code_digest() -> str:
     Unlike `this_software`, it also covers the simulated exchange, the voters and the metrics.
     """
     digest = sha256()
-    for package in "schemas agents strategies connectors archive storage replay reports research/experiments".split():
+    for package in _PACKAGES:
         root = Path(quorum.__file__).parent / package
         for path in sorted(root.rglob("[!.]*")):
             if path.is_file() and "__pycache__" not in path.parts:

@@ -117,7 +117,8 @@ def weights_of(returned: Any, table: Table, shown: Sequence[str]) -> Answer:
     if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):
         raise ColumnsError(f"it returned a {type(returned).__name__}; return a frame of weights, a column per symbol")
     times, given, flags = _times_of(returned, table), {}, []
-    for name in [x for x in getattr(returned, "columns", returned) if x not in _time_columns(returned)]:
+    of_times = _time_columns(returned)
+    for name in [x for x in getattr(returned, "columns", returned) if x not in of_times]:
         if name not in table.symbols:
             raise ColumnsError(f"its column {name!r} names no instrument; use names like {', '.join(shown[:5])}")
         given[name] = np.atleast_1d(_numbers(column := returned[name], f"weight of {name}"))

@@ -80,7 +80,7 @@ class Columns:
     def foresee(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> None:
         """Compute a backtest's signals in advance. Raises AnswerError at look-ahead, or the function's own error."""
         listed, is_wide = self.inputs.desk.listed, self.definition.weights
-        asked = [ALL] if is_wide else [x.index for x in listed if x.instrument.traded and x.lead is x]
+        asked = self._asked()
         name = ""
         try:
             rows = self._played(frames, actions)
@@ -100,6 +100,20 @@ class Columns:
         except (Exception, SystemExit) as error:
             locate(error, self.file, f"on the bars{name}")
             raise
+
+    def tables(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> dict[int, Table]:
+        """Return the bars that the function receives for a whole backtest, by instrument or for `ALL`."""
+        rows = self._played(frames, actions)
+        return {k: self._table(rows, k) for k in self._asked()}
+
+    def untested_answer(self, table: Table) -> Answer:
+        """Return what `foresee` computes from a table, without the test for look-ahead. Raises the function's error."""
+        return self._as_of_each_row(table, _standing(self._compute(table.adjusted())))
+
+    def _asked(self) -> list[int]:
+        if self.definition.weights:
+            return [ALL]
+        return [each.index for each in self.inputs.desk.listed if each.instrument.traded and each.lead is each]
 
     def _played(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> Rows:
         """Return the rows so far, and those that this data will add."""
@@ -222,7 +236,7 @@ class SignalRule(Rule):
         super().__init__(holding, columns.definition, self._wanted, columns.inputs, columns.file)
         self._columns, self._has_used_close = columns, False
 
-    def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
+    def answer(self, bar: Bar, now: int) -> Target | None:
         """Return the instrument's new target position if the signal at this bar has changed it, or else None.
 
         With `execution.at: same_close`, there is no re-entry on the bar of a stop or a take-profit, as in vectorbt.
@@ -230,7 +244,7 @@ class SignalRule(Rule):
         ending = self._holding.ending
         has_stopped = ending != self.memory.ending and ending.why in ("stop", "take-profit")
         self._has_used_close = has_stopped and self._desk.book.execution.at == "same_close"
-        return super().answer(bar, now, price)
+        return super().answer(bar, now)
 
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
@@ -242,7 +256,7 @@ class SignalRule(Rule):
             return None
         else:
             flags = {name: bool(values.pop(name, 0)) for name in FLAGS}
-            position = _after_flags(last, *flags.values())
+            position = after_flags(last, *flags.values())
             if position and "size" in answer:
                 position *= values.pop("size", 0.0)
             if self.memory.ending.why in ENDS_OF_A_TRADE:
@@ -267,7 +281,7 @@ def _tightened(want: Want, *stops: float | None) -> Want:
     return want._replace(stop=prices[-1 if want.position > 0 else 0]) if prices else want
 
 
-def _after_flags(last: float, *flags: bool) -> float | None:
+def after_flags(last: float, *flags: bool) -> float | None:
     """Return the new position, or None. Flags that contradict each other do nothing, as in freqtrade and vectorbt."""
     enters, exits, shorts, covers = flags
     if (last > 0 and (enters or not exits)) or (last < 0 and (shorts or not covers)):

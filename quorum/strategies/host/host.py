@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
 from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.series.define import Definition
+from quorum.agents.series.streaming import Bars
 from quorum.schemas.base import Event
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.loading import Load, load_file, load_strategy
@@ -39,6 +41,14 @@ class Host:
         if strategy := self.strategy:
             strategy.answer(closed, now, journal)
             self.due = strategy.inputs.moments.due
+
+    def answer_each(self, moments: Iterator[Bars], journal: Journal) -> None:
+        """Run the strategy on the bars of one moment after another, until it states targets or waits for a bar."""
+        if strategy := self.strategy:
+            strategy.answer_each(moments, journal)
+            self.due = strategy.inputs.moments.due
+        else:
+            deque(moments, 0)
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Iterable[Event]:
         """Pass an input such as a fill to the user's code. Return its warnings and risk-check results, to be logged."""

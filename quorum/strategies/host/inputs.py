@@ -18,11 +18,12 @@ from msgspec.structs import replace
 
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.money import CONTEXT
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import tone
-from quorum.agents.series.dates import BarMaker
+from quorum.agents.series.dates import BarMaker, candle_of
 from quorum.agents.series.define import Bar, Definition, Position, Series, across
 from quorum.agents.series.define import series as published_series
 from quorum.agents.series.dividends import Reinvested
@@ -225,20 +226,35 @@ class Inputs:
         return (overdue, bars) if overdue else (bars,) if bars else ()
 
     @property
-    def follow_from_bars(self) -> bool:
-        """Whether all of the strategy's inputs are computed only from bars of the book's own length."""
-        return not self._given and len(self._makers) == 1
+    def are_in_step(self) -> bool:
+        """Whether a period with a bar of every instrument needs only `adjusted`, and neither `periods` nor `rounds`."""
+        if self._follows_members or self._dividends or len(self._makers) > 1 or self.moments.due < NEVER:
+            return False
+        pairs = zip(self._last, self.desk.listed, strict=True)
+        return all(last and last.end == holding.market.closed_until for last, holding in pairs)
 
     @property
-    def are_in_step(self) -> bool:
-        """Whether the first instrument's next bars need no adjustment, and can be passed straight to `update`."""
-        last, is_plain = self._last[0], self.shares[0] == 1.0 and not self._follows_members
-        return is_plain and not self._due and last is not None and last.end == self.desk.listed[0].market.closed_until
+    def have_actions(self) -> bool:
+        """Whether a split or a dividend may concern the next bars."""
+        return bool(self._due) or self.shares.count(1.0) < len(self.shares)
 
-    def note_last(self, bar: Bar) -> Candle:
-        """Record the last of several bars that were passed straight to `update`, and return it as a `Candle`."""
-        last = self._last[0] = Candle(int(bar.time), int(bar.time) + self.desk.bar_s, *bar[:5])
-        return last
+    def adjusted(self, bars: Bars) -> Bars:
+        """Return a period's bars in the shares of the start, and lower the earlier prices of those with a dividend."""
+        found = bars.copy()
+        for n, (_, k, bar) in enumerate(bars):
+            if k in self._due or self.shares[k] != 1.0:
+                seen = candle_of(bar, self.desk.bar_s).of_shares(self.shares[k])
+                if k in self._due:
+                    self._adjust_past(k, seen)
+                found[n] = 0, k, self._makers[0][k].make(seen, k)
+        return found
+
+    def note_last(self, bars: Bars) -> None:
+        """Record the last of several periods that were passed straight to `update`."""
+        for _, k, bar in bars:
+            self._last[k] = last = candle_of(bar, self.desk.bar_s)
+        if len(bars) > 1:
+            self.moments.note_whole_period(last.start)
 
     def _of_universe(self, closed: Closed) -> Closed:
         """Note who is a member. If series are aligned, fill in the bars of members and of those that have just left."""

@@ -11,6 +11,8 @@ from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.series.dates import candle_of
+from quorum.agents.series.streaming import Bars
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.zones import DAY_S
 
@@ -22,6 +24,11 @@ BEFORE_OPEN_NS = 30 * NS_PER_MIN
 MAX_MISSED = 3
 """Periods that a live feed may miss in a row. After that, nobody waits for it until it sends a bar again."""
 Closed = list[tuple[Holding, Candle]]
+
+
+def closed_of(desk: Desk, bars: Bars) -> Closed:
+    """Return bars of the book's own length in the form in which the desk reports them."""
+    return [(desk.listed[k], candle_of(bar, desk.bar_s)) for _, k, bar in bars]
 
 
 class Waiting(Struct):
@@ -55,7 +62,7 @@ class Moments:
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
         """Add newly closed bars, and yield the bars of each period that is complete for all instruments, or overdue."""
         if not self.bars and len(closed) == len(self._missed) and len({bar.start for _, bar in closed}) == 1:
-            self._missed, self._start = dict.fromkeys(self._missed, 0), closed[0][1].start  # all have come at once
+            self.note_whole_period(closed[0][1].start)
             yield closed
             return
         for holding, bar in sorted(closed, key=_start_of):
@@ -75,6 +82,11 @@ class Moments:
             if self.due > now:
                 return
             yield self._release()
+
+    def note_whole_period(self, start: int) -> None:
+        """Record that the bars of all instruments for a period have come at once. `start` is in s."""
+        self._missed = dict.fromkeys(self._missed, 0)
+        self._start = start
 
     def _is_later(self, holding: Holding, bar: Candle) -> bool:
         return bool(self.bars) and (holding in self.bars or bar.start >= self._start + self._desk.bar_s)

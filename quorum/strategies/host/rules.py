@@ -36,7 +36,7 @@ from quorum.strategies.host.wants import MAX_LEGS, as_fractions, checked, leg_of
 SAME_TRADE_BARS = 3
 """Number of bars by which a signal may come earlier in the next future, and still begin the same trade."""
 _SIDES = {1: "long", -1: "short", 0: "flat"}
-_NUMBERS = float, int, np.number, np.bool_
+NUMBERS = float, int, np.number, np.bool_
 ENDS_OF_A_TRADE = "stop", "take-profit", "time limit", "exit", "passed"
 _ORDER = attrgetter("position", "limit", "trigger")
 
@@ -80,7 +80,7 @@ class Rule:
         self._desk, self._holding, self._inputs, self._definition = inputs.desk, holding, inputs, definition
         self._function, self._file, indicators, k = function, file, inputs.indicators, holding.index
         self.memory = Memory(holding.trading.ending, holding.trading.filled_at)
-        self._is_ready, self._is_routed = False, len(holding.listings) > 1
+        self.is_ready, self._is_routed = False, len(holding.listings) > 1
         self._values, own = indicators.values, deepcopy(declared(inputs.arguments))
         """All arguments are in this list, at their `_places`."""
         self._places: dict[str, Any] = {name: indicators.place(x, k) for name, x in (inputs.arguments | own).items()}
@@ -105,13 +105,12 @@ class Rule:
         for name, each in state.items():
             self._values[self._declared[name]] = each
 
-    def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
+    def answer(self, bar: Bar, now: int) -> Target | None:
         """Call the rule with a closed bar, and return its target position if that has changed, or else None.
 
-        `price` is the current market price, if the desk has not seen it yet. Raises AnswerError, or whatever the rule
-        raises.
+        Raises AnswerError, or whatever the rule raises.
         """
-        if not (self._is_ready or self._becomes_ready()):
+        if not (self.is_ready or self.becomes_ready()):
             return None
         if self._is_routed:
             self._holding = self._holding.trading
@@ -119,25 +118,31 @@ class Rule:
         if holding.filled_at != memory.filled_at or holding.ending != memory.ending:
             self._follow_desk()
         has_lapsed = memory.may_lapse and self._count_bar()
-        answer = self._function(bar, memory.last, *self._read(self._values))
-        if type(answer) is tuple and self._record is not None and has_state(answer, self._values[self._record]):
-            answer, self._values[self._record] = answer
-        if answer is memory.last or answer is None or (isinstance(answer, _NUMBERS) and answer == memory.last):
+        answer = self.call(bar, memory.last)
+        if answer is memory.last or answer is None or (isinstance(answer, NUMBERS) and answer == memory.last):
             memory.locked = 0
             if memory.must_state:
-                return self._target("") if memory.standing else self._restate(memory.last, now, price)
+                return self._target("") if memory.standing else self._restate(memory.last, now)
             return self._target("an order has lapsed") if has_lapsed else None
         if memory.locked and type(answer) is Want and answer.position * memory.locked > 0.0:
             return None
-        return self._restate(answer, now, price) or (self._target("an order has lapsed") if has_lapsed else None)
+        return self._restate(answer, now) or (self._target("an order has lapsed") if has_lapsed else None)
 
-    def _becomes_ready(self) -> bool:
+    def call(self, bar: Bar, last: float) -> Any:
+        """Call the function with its present inputs, and keep the state that it returns beside its answer."""
+        answer = self._function(bar, last, *self._read(self._values))
+        if type(answer) is tuple and self._record is not None and has_state(answer, self._values[self._record]):
+            answer, self._values[self._record] = answer
+        return answer
+
+    def becomes_ready(self) -> bool:
+        """Return whether all of the rule's inputs have values now, and note that in `is_ready`."""
         inputs, k = self._inputs, self._holding.lead.index
         for name, each in inputs.arguments.items():
             if isinstance(each, Histories):
                 self._values[self._places[name]] = each[inputs.symbols[k]]
-        self._is_ready = inputs.indicators.are_ready(inputs.read, k)
-        return self._is_ready
+        self.is_ready = inputs.indicators.are_ready(inputs.read, k)
+        return self.is_ready
 
     # What has become of the last answer
 
@@ -251,7 +256,7 @@ class Rule:
 
     # A new answer
 
-    def _restate(self, answer: Any, now: int, price: float) -> Target | None:
+    def _restate(self, answer: Any, now: int) -> Target | None:
         memory = self.memory
         note = ""
         wants, full_quantity = as_fractions(self._checked(answer))
@@ -266,9 +271,7 @@ class Rule:
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
         is_same &= full_quantity == memory.full_quantity
         memory.full_quantity = full_quantity
-        memory.standing = (
-            self._oriented(wants, price or self._holding.market.price) if rests else [*map(Standing, wants)]
-        )
+        memory.standing = self._oriented(wants, self._holding.market.price) if rests else [*map(Standing, wants)]
         memory.may_lapse, memory.has_traded = rests and any(each.bars_left for each in memory.standing), False
         if is_same and not memory.must_state and not (len(wants) > 1 and self._has_had_auctions(now)):
             return None

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 
-from quorum.agents.common.snapshot import pack, unpack
+from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
-from quorum.agents.series.define import Bar, Definition
+from quorum.agents.series.dates import candle_of
+from quorum.agents.series.define import Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
 from quorum.agents.series.streaming import Bars
 from quorum.agents.settings import strategy_of
@@ -27,7 +28,7 @@ from quorum.strategies.host import declared_state
 from quorum.strategies.host.columns import Columns, SignalRule, WeightsPortfolio
 from quorum.strategies.host.errors import locate
 from quorum.strategies.host.inputs import Inputs, Parameters, SavedInputs
-from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.moments import Closed, closed_of
 from quorum.strategies.host.portfolios import Portfolio, Schedule
 from quorum.strategies.host.rules import Memory, Rule
 from quorum.strategies.host.warm_up import adopt
@@ -61,15 +62,17 @@ class StrategyHost:
         self.inputs = inputs = Inputs(desk, Parameters.of(strategy, desk.book))
         self.columns = Columns(inputs.rows, inputs, file) if inputs.rows else None
         self._portfolio: Portfolio | None = None
-        self._rules: list[Rule] = []
+        self.rules: list[Rule] = []
         if isinstance(strategy, PortfolioDefinition):
             self._portfolio = Portfolio(strategy, inputs, file)
         elif self.columns is None:
-            self._rules = [Rule(each, strategy, strategy.function, inputs, file) for each in desk.listed]
+            self.rules = [Rule(each, strategy, strategy.function, inputs, file) for each in desk.listed]
         elif self.columns.definition.weights:
             self._portfolio = WeightsPortfolio(self.columns)
         else:
-            self._rules = [SignalRule(each, self.columns) for each in desk.listed]
+            self.rules = [SignalRule(each, self.columns) for each in desk.listed]
+        self._markets = list({each.calendar: each for each in desk.listed if each.instrument.traded}.values())
+        """One traded instrument for each calendar."""
         self._warnings: list[str] = []
         self._checks_series = bool(desk.began_at and inputs.graph.series)
         """Whether a live book has yet to name the series that it lacks. A misspelled one would go unnoticed."""
@@ -84,70 +87,91 @@ class StrategyHost:
         if self._successors:
             asked = self._follow_rolls()
         for period in (closed,) if len(asked) == len(closed) == 1 else inputs.periods(closed, now):
-            for bars in (rounds := inputs.rounds(period)):
-                try:
-                    inputs.update(bars, now)
-                except (Exception, SystemExit) as error:
-                    self._locate(error, period, None)
-                    raise
-                self._ask_rules(asked, period, bars, now, journal)
+            rounds = inputs.rounds(period)
+            for bars in rounds:
+                self._answer_round(asked, bars, period[0][1].start, now, journal)
             if self._portfolio and rounds:
                 self._rebalance(self._portfolio, period, now, journal)
 
-    def _ask_rules(self, asked: Sequence[Rule | None], period: Closed, bars: Bars, now: int, journal: Journal) -> None:
-        """Let each rule answer its bar, even after another has failed: a live book goes on, and must miss no exit."""
-        inputs, targets, errors = self.inputs, [], []
+    def answer_each(self, moments: Iterator[Bars], journal: Journal) -> None:
+        """Do what `answer` does for one moment after another, until targets are stated or a bar is awaited.
+
+        The desk must have seen each moment's bars when they are yielded. Whole periods take a shorter way.
+        """
+        desk = self._desk
+        inputs = self.inputs
+        count = len(desk.listed)
+        is_in_step = inputs.are_in_step and not self._successors
+        has_actions = inputs.have_actions
+        newest: Bars = []
+
+        for bars in moments:
+            seq = desk.seq
+            start = bars[0][2].time
+            if is_in_step and len(bars) == count and (count == 1 or all(each[2].time == start for each in bars)):
+                newest = inputs.adjusted(bars) if has_actions else bars
+                self._answer_round(self._asked, newest, start, desk.now, journal)
+                if self._portfolio:
+                    self._rebalance(self._portfolio, self._one_of_each_market(bars), desk.now, journal)
+            else:
+                inputs.note_last(newest)
+                newest = []
+                self.answer(closed_of(desk, bars), desk.now, journal)
+                if inputs.moments.due < NEVER:
+                    break
+                is_in_step = inputs.are_in_step and not self._successors
+            if desk.seq != seq:
+                break
+        inputs.note_last(newest)
+
+    def _one_of_each_market(self, bars: Bars) -> Closed:
+        """Return as much of a whole period as a portfolio's schedule needs. Its bars differ only in their prices."""
+        candle = candle_of(bars[0][2], self._desk.bar_s)
+        return [(holding, candle) for holding in self._markets]
+
+    def _answer_round(self, asked: Sequence[Rule | None], bars: Bars, start: float, now: int, journal: Journal) -> None:
+        """Update the inputs with bars that close together, and let each rule answer its own. `start` is in s."""
+        inputs = self.inputs
+        try:
+            inputs.update(bars, now)
+        except (Exception, SystemExit) as error:
+            self._locate(error, start, None)
+            raise
+        if self._portfolio:
+            return
+
+        # The rules go on after one has failed, because a live book must miss no exit.
+        targets = []
+        failure = None
         for timeframe, k, bar in bars:
-            if timeframe == inputs.timeframe and inputs.indicators.is_member[k] and (rule := asked[k]):
+            rule = asked[k]
+            if rule and timeframe == inputs.timeframe and inputs.indicators.is_member[k]:
                 try:
-                    if (target := rule.answer(bar, self._desk.now)) and k not in self._successors:
-                        targets.append(target)
+                    target = rule.answer(bar, self._desk.now)
                 except (Exception, SystemExit) as error:  # noqa: BLE001 - raised below
-                    errors.append((error, k))
+                    failure = failure or (error, k)
+                    continue
+                if target and k not in self._successors:
+                    targets.append(target)
         if targets:
             self.state(sorted(targets, key=lambda each: each.instrument), now, journal)
-        for first, k in errors:
-            self._locate(first, period, k)
-            raise first
-
-    @property
-    def reads_only_bars(self) -> bool:
-        """Whether the strategy is a rule on a single instrument whose inputs all come from that instrument's bars."""
-        return len(self._asked) == 1 and self._asked[0] is not None and self.inputs.follow_from_bars
-
-    def run_ahead(self, bars: Iterable[tuple[Bar, int]]) -> tuple[int, Target | None]:
-        """Run the rule over upcoming bars, ahead of the engine, until its target position changes.
-
-        Return the number of bars used and the new target. Pass that to `state` once the engine has caught up.
-        """
-        inputs, answer, count, target = self.inputs, self._rules[0].answer, 0, None
-        for bar, now in bars:
-            count += 1
-            try:
-                inputs.update([(0, 0, bar)], now)
-                target = answer(bar, now, bar.close)
-            except (Exception, SystemExit) as error:
-                self._locate(error, [(self._desk.listed[0], inputs.note_last(bar))], 0)
-                raise
-            if target:
-                break
-        if count:
-            inputs.note_last(bar)
-        return count, target
+        if failure:
+            self._locate(failure[0], start, failure[1])
+            raise failure[0]
 
     def _rebalance(self, portfolio: Portfolio, period: Closed, now: int, journal: Journal) -> None:
         try:
             targets = portfolio.answer(period)
         except (Exception, SystemExit) as error:
-            self._locate(error, period, None)
+            self._locate(error, period[0][1].start, None)
             raise
         if targets is not None:
             self.inputs.published.note_missed(now)
             self.state(targets, now, journal)
 
-    def _locate(self, error: BaseException, period: Closed, k: int | None) -> None:
+    def _locate(self, error: BaseException, start: float, k: int | None) -> None:
         name = "" if k is None else f" of {self._desk.listed[k].name}"
-        locate(error, self.file, f"on the bar{name} that opened at {moment(period[0][1].start * NS_PER_S)} UTC")
+        locate(error, self.file, f"on the bar{name} that opened at {moment(int(start) * NS_PER_S)} UTC")
 
     def state(self, targets: list[Target], now: int, journal: Journal) -> None:
         """Pass target positions to `journal` in a `TargetsStated` event that answers the newest journal entry."""
@@ -202,7 +226,7 @@ class StrategyHost:
         self._successors = [desk.holdings[name].index for name in desk.predecessors if name not in rolled_into]
         """The futures that have not taken over yet. Their targets are not stated."""
         self._asked: list[Rule | None] = [None] * len(desk.listed)
-        for each, rule in zip(desk.listed, self._rules, strict=False):
+        for each, rule in zip(desk.listed, self.rules, strict=False):
             is_idle = each.instrument.roll_to in rolled_into or (reads_position and each.index in self._successors)
             if each.instrument.traded and each.lead is each and not is_idle:
                 self._asked[each.index] = rule
@@ -214,7 +238,7 @@ class StrategyHost:
                 old = self._desk.predecessors[new.name]
                 self._note_rolls([*self._rolled_into, new.name])
                 self.inputs.follow_roll(old.index, new.index, spread := spread_of(old, new))
-                if self._rules[new.index].take_over(self._rules[old.index], spread):
+                if self.rules[new.index].take_over(self.rules[old.index], spread):
                     self._warnings.append(
                         f"{self.file} takes its `state` from {old.name}; prices in it are off by {-spread:+g}"
                     )
@@ -224,7 +248,7 @@ class StrategyHost:
 
     @property
     def _rule_of(self) -> dict[str, Rule]:
-        return dict(zip(self._desk.holdings, self._rules, strict=False))
+        return dict(zip(self._desk.holdings, self.rules, strict=False))
 
     @property
     def _owners(self) -> dict[str, Rule | Portfolio]:

@@ -20,6 +20,11 @@ def library() -> dict[str, Code]:
     return {path.stem: read_source(path) for path in sorted(Path(__file__).parent.glob("[a-z]*.py"))}
 
 
+def suffix_of(name: object) -> str:
+    """Return the suffix `[name]` that tells apart the series of alternative signals in a sweep."""
+    return f"[{name}]"
+
+
 def follower(name: str, suffix: str) -> Code:
     """Return a copy of one of `FOLLOWERS` that reads other series: with the suffix `[a]`, it reads `signal[a]`."""
     code = library()[name]
@@ -34,8 +39,14 @@ def built_in_name(code: Code) -> str:
     name = code.file.removesuffix(".py")
     if library().get(name) == code:
         return name
-    if name in FOLLOWERS.values() and (quoted := _QUOTED_SERIES.search(code.source)):
-        with suppress(SyntaxError, ValueError):
-            if code == follower(name, re.sub(r"^\w+", "", literal_eval(quoted[1]))):
-                return name
+    if name in FOLLOWERS.values() and code == follower(name, followed_suffix(code)):
+        return name
+    return ""
+
+
+def followed_suffix(code: Code) -> str:
+    """Return the suffix with which `follower` has made this code."""
+    quoted = _QUOTED_SERIES.search(code.source)
+    with suppress(SyntaxError, ValueError):
+        return re.sub(r"^\w+", "", literal_eval(quoted[1])) if quoted else ""
     return ""

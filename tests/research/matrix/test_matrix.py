@@ -13,9 +13,10 @@ import pytest
 
 from quorum.display.formats import day, percent
 from quorum.research.experiments import runner, worker
-from quorum.research.experiments.outputs import PAGE, RETURNS, SUMMARY
+from quorum.research.experiments.outputs import PAGE, RETURNS
 from quorum.research.experiments.plan import SEEDED
 from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.summary import SUMMARY
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.storage.cassette import read_entries
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
@@ -34,7 +35,7 @@ SEARCH = {"trials": 12, "parameters": {"risk.order_pct": {"low": 1.0, "high": 9}
 @pytest.mark.nightly
 def test_the_example_runs_and_its_page_starts_with_the_verdict(lab: Lab) -> None:
     assert quorum("sweep", EXAMPLES / "matrix.yaml", "--out", lab.out).code == 0
-    assert "<h1>Too little data to tell luck from skill" in (lab.out / PAGE).read_text()
+    assert "Too little data to tell luck from skill" in (lab.out / PAGE).read_text()
 
 
 def test_the_example_is_valid() -> None:
@@ -140,7 +141,7 @@ def test_the_outputs_set_the_result_beside_the_market_and_tell_settings_apart(la
     assert {"quick", "venue"} <= set(printed.partition("─")[0].split())
     assert all("buy and hold on the same days returned" in text for text in (printed, page))
     assert "with indicators warmed" in page
-    assert "<h1>No winner" in page
+    assert "No winner" in page
 
 
 @pytest.mark.slow

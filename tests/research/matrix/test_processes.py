@@ -21,18 +21,21 @@ from quorum.research.experiments.outputs import RESULTS
 from quorum.schemas.errors import QuorumError
 from tests.support.cli.commands import ROOT, quorum
 from tests.support.patience import wait_for
+from tests.support.replay.fake_run import book_of
 from tests.support.research.experiment import is_under_way, write_matrix
 
 pytestmark = pytest.mark.slow
 
 
 def test_a_task_that_kills_its_process_or_hangs_affects_no_other() -> None:
+    job = worker.Job(book_of("A"), Sources(archive=""), "", "", timeout_s=1)
+
     def work(task: str) -> str:
         if task == "crash":
             os.kill(os.getpid(), signal.SIGKILL)
         if task == "hang":
             with patch.object(worker, "code_digest", threading.Event().wait):
-                worker.backtest(worker.Job(b"", Sources(archive=""), "", "", timeout_s=1))
+                worker.backtest(job)
         return task
 
     with closing(LocalPool(2)) as pool:

@@ -15,7 +15,9 @@ import pytest
 
 from quorum.cli.backtest import matrix as command
 from quorum.replay.process_pool import Result, Task
-from quorum.research.experiments.outputs import RESULTS, SUMMARY
+from quorum.research.experiments import worker
+from quorum.research.experiments.outputs import RESULTS
+from quorum.research.experiments.summary import SUMMARY
 from quorum.storage.study import newest_study
 from tests.support.cli.commands import quorum
 from tests.support.pinned import pinned
@@ -70,7 +72,8 @@ class Lab:
         return list(pq.ParquetFile(self.out / RESULTS).read().to_pylist())
 
     def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result]]:
-        self.replayed += len(tasks)
+        if work is not worker.screen:  # only proved results are stored, so screening is repeated
+            self.replayed += len(tasks)
         return ((index, work(tasks[index])) for index in range(len(tasks))[:: self.order])
 
     def close(self) -> None:

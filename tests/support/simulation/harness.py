@@ -10,7 +10,7 @@ benchmarks.hostile` tries thousands of seeds, and prints the events of one.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import cache
+from functools import lru_cache
 from itertools import count, islice
 
 from quorum.agents.common.frame import Frame
@@ -30,11 +30,11 @@ from tests.support.simulation.accounts import Violation
 from tests.support.simulation.breakers import ignored_actions, needless_halts
 from tests.support.simulation.changes import ChangeChecker
 from tests.support.simulation.checker import violations
-from tests.support.simulation.hostile import Run, Scenario
+from tests.support.simulation.hostile import Run, Scenario, frame_of, rows_of
 from tests.support.simulation.ladders import false_alarms, floods
 from tests.support.simulation.live import LiveHost
 from tests.support.simulation.money import wrong_fees
-from tests.support.simulation.options import OPTIONS, is_live, is_possible, scenario_with
+from tests.support.simulation.options import OPTIONS, is_live, is_possible, mixed_options, scenario_with
 from tests.support.simulation.outside import Candidates, operators_answer
 
 INPUTS = {ClockTicked, BacklogFound, *(kind for topic in TOPICS if topic.is_input for kind in topic.events)}
@@ -52,10 +52,20 @@ def run(scenario: Scenario) -> Run:
     return Run(scenario, list(merged(logged(scenario, Candidates(scenario)), scenario.frame)))
 
 
-@cache
+@lru_cache(64)  # a nightly run has thousands
 def run_of(seed: int, options: str = "") -> Run:
     """Return the run of a seed with these options. Tests share it, so they must not change it."""
     return run(scenario_with(seed, options))
+
+
+def backtest_scenario(seed: int) -> Scenario:
+    """Return a backtest with mixed options. Most have no voters and no late bars, so that they take the quiet path."""
+    options = mixed_options(seed, "no-voters" if seed % 8 else "").split()
+    scenario = scenario_with(seed, " ".join(name for name in options if OPTIONS[name].host != "live"))
+    if seed % 5 == 0:
+        return scenario
+    punctual = [row._replace(observed_at=row.occurred_at) for row in rows_of(scenario)]
+    return scenario._replace(frame=frame_of(punctual, scenario.frame.instruments))
 
 
 def with_changes(number: int) -> Run:

@@ -49,7 +49,7 @@ export async function studyPage(route) {
   const rows = study.rows.map((row, i) => ({ ...row, id: i + 1 }));
   const places = [...new Set(rows.flatMap((row) => Object.keys(row.setting)))];
   const metrics = Object.keys(METRICS).filter((metric) => rows.some((row) => row.metrics[metric] != null));
-  const labels = labelsOf(places, ["Rank", "Run", "Note", ...Object.values(METRICS).map(([label]) => label)]);
+  const labels = labelsOf(places, ["Rank", "Run", "Proved", "Note", ...Object.values(METRICS).map(([label]) => label)]);
   const [isSweep, listed] = [study.kind === "sweep", server.studies[route.study]];
   const { isBusy, job, error } = opening.study === route.study ? opening : {};
   const jobs = isBusy && job ? (await latestJobs()).filter(({ id }) => id === job.id) : [];
@@ -62,6 +62,7 @@ export async function studyPage(route) {
     ["Rank", { value: (row) => row.id, left: true, show: (rank, row) => [h("span.rank", rank), open && opener(row)] }],
     ...places.map((place) => [labels.get(place), { value: (row) => row.setting[place], show: (x) => name(valueLabel(place, x)) }]),
     ...metrics.map((metric) => [METRICS[metric][0], { value: (row) => row.metrics[metric], show: METRICS[metric][1] }]),
+    ["Proved", { value: (row) => (hasResult(row) ? row.is_proved : null), show: (is) => (is ? "yes" : "no") }],
     ...(rows.some((row) => row.note) ? [["Note", { value: (row) => row.note, left: true }]] : []),
   ]);
   const labelled = (sentence) => sentence.replace(/^\S+/, (first) => labels.get(first) ?? first);

@@ -1,4 +1,4 @@
-"""A rule that answers bars ahead of the desk leaves the same log and the same state as one that goes row by row."""
+"""The quiet path leaves the same log and the same state as taking each bar by itself."""
 
 from __future__ import annotations
 
@@ -10,12 +10,16 @@ import pytest
 
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import calendar_of
-from quorum.agents.series.dates import BarMaker, intraday_bars
+from quorum.agents.series.dates import BarMaker, bars_of
 from quorum.agents.step import see
 from quorum.connectors.files.calendars import stored
 from quorum.schemas.book.hours import TradingHours
+from quorum.schemas.codec import encode
+from tests.support.replay.calls import MOST_CALLS, calls
 from tests.support.replay.market import IDS, Market, engine_of
 from tests.support.replay.memorylog import MemoryLog
+from tests.support.simulation.harness import backtest_scenario, logged
+from tests.support.simulation.outside import Candidates
 from tests.support.strategies.rules import rule_book, rule_file
 
 ON_CROSS = "side = LONG if fast > slow else SHORT\nreturn last if side == last else {}"
@@ -48,14 +52,30 @@ def test_skipping_bars_changes_nothing(case: str, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr("quorum.replay.engine.see", counted)
     skipping = replayed()
     assert len(seen) < 0.7 * len(market.number)
-    monkeypatch.setattr("quorum.replay.engine.has_runs", lambda *_: False)
+    monkeypatch.setattr("quorum.replay.engine.are_regular_bars", lambda *_: False)
     assert replayed() == skipping
+
+
+@pytest.mark.slow
+@pytest.mark.sample(30)
+@pytest.mark.parametrize("seed", range(300))
+def test_a_hostile_market_gives_the_same_log_without_the_quiet_path(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = backtest_scenario(seed)
+    quiet = logged(scenario, Candidates(scenario))
+    monkeypatch.setattr("quorum.replay.engine.are_regular_bars", lambda *_: False)
+    monkeypatch.setattr("quorum.replay.engine.FEWEST_SKIPPED", len(scenario.frame) + 1)
+    assert [*map(encode, logged(scenario, Candidates(scenario)))] == [*map(encode, quiet)]
 
 
 @pytest.mark.parametrize("name", ["", "XNYS", "XTKS"])
 def test_bars_from_columns_equal_those_made_one_by_one(name: str) -> None:
     calendar = calendar_of(msgspec.convert(stored(name), TradingHours)) if name else None
     starts, maker = 1_708_900_200 + 900 * np.arange(1_600), BarMaker(calendar, 900)  # a month's end, and summer time
-    bars = intraday_bars(calendar, 900, starts, np.tile([2.0, 4.0, 1.0, 3.0, 9.0], (len(starts), 1)))
+    bars = bars_of([calendar], 900, starts, np.zeros_like(starts), np.tile([2.0, 4.0, 1.0, 3.0, 9.0], (len(starts), 1)))
     for bar, start in zip(bars, starts.tolist(), strict=True):
         assert repr(bar) == repr(maker.make(Candle(start, start + 900, 2.0, 4.0, 1.0, 3.0, 9.0), 0))
+
+
+def test_a_quiet_bar_and_a_trade_stay_within_their_budgets_of_calls() -> None:
+    counted = calls()
+    assert all(counted[name] <= most for name, most in MOST_CALLS.items()), counted

@@ -1,0 +1,116 @@
+"""The page of a sweep or an experiment: the verdict, the charts, and the ranking."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from quorum.display.formats import NOTHING, measured, number, percent
+from quorum.reports.luck.verdict import LIMITS, Verdict, explained
+from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, Outcome, ranked, sweep_caveats
+from quorum.reports.pages.figures import Chart
+from quorum.reports.pages.run_report import write_page
+from quorum.reports.pages.sweep import STOPPED, sweep_charts
+from quorum.schemas.book.book import Book
+
+MAX_ROWS = 500
+"""Maximum number of rows in the page's ranking. The files beside it have all."""
+
+
+class Cell(NamedTuple):
+    """A cell of a table: its text, the value by which it is sorted, and what a pointer on it shows."""
+
+    text: str
+    value: object = None
+    hint: str = ""
+    beam: float | None = None
+    """Length and direction of a bar beside the text, from -1 to 1."""
+
+
+class Table(NamedTuple):
+    """A table under a heading. Each row has its cells by the heading of their column."""
+
+    title: str
+    caption: str
+    rows: Sequence[Mapping[str, Cell]]
+
+
+class Page(NamedTuple):
+    """What the page shows, from top to bottom."""
+
+    title: str
+    facts: Sequence[str]
+    conclusions: Sequence[str]
+    caveats: Sequence[str]
+    charts: Sequence[Chart]
+    chart_caption: str
+    verdict: Verdict | None
+    tables: Sequence[Table]
+    """The ranking is the last one."""
+    failures: Mapping[str, int]
+    """Numbers of failed rows, by reason."""
+
+    def write(self, path: Path) -> None:
+        """Write the page as one offline HTML file."""
+        luck = list(explained(self.verdict)) if self.verdict else []
+        write_page("sweep", path, self.charts, {"page": self, "luck": luck, "limits": LIMITS})
+
+
+def ranking_table(
+    title: str, how_ranked: str, rows: Sequence[tuple[dict[str, Cell], bool]], count: int, file: str
+) -> Table:
+    """Return the first rows of a ranking, given with whether each is proved. `file` has all `count` of them."""
+    caption = f"{how_ranked} Click a heading to sort by it."
+    if not all(is_proved for _, is_proved in rows):
+        caption += f" {HOW_PROVED}"
+    if len(rows) < count:
+        caption += f" The first {len(rows)} are listed; {file} has all."
+    proved = {True: Cell("yes", "yes"), False: Cell("no", "no")}
+    return Table(title, caption, [cells | {"Proved": proved[is_proved]} for cells, is_proved in rows])
+
+
+def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:
+    """Write the page of a sweep. Failed settings are counted and left out."""
+    done = ranked(outcomes)
+    shown = done[:MAX_ROWS]
+    largest_pct = max((abs(each.metrics.get("total_return_pct") or 0) for each in shown), default=0) or 1
+    rows = [(_cells(each, book.currency, largest_pct), each.is_proved) for each in shown]
+    stopped = sum(not each.traded_to_the_end for each in done)
+    reasons = [each.failure for each in outcomes if each.failure]
+    page = Page(
+        title=f"{len(outcomes)} settings" + f", {stopped} of which did not trade to the end" * bool(stopped),
+        facts=["Quorum sweep", f"book {book.name}"],
+        conclusions=[verdict.sentence],
+        caveats=[*verdict.caveats, *sweep_caveats(outcomes)],
+        charts=sweep_charts([each for each in outcomes if not each.failure]) if done else [],
+        chart_caption=f"{STOPPED} The run stopped trading early, or never traded; the table says which."
+        * bool(stopped),
+        verdict=verdict,
+        tables=[ranking_table("Ranking", HOW_RANKED, rows, len(done), "sweep.csv")] if done else [],
+        failures={why: reasons.count(why) for why in dict.fromkeys(reasons)},
+    )
+    page.write(path)
+
+
+def _cells(outcome: Outcome, currency: str, largest_pct: float) -> dict[str, Cell]:
+    total_pct = outcome.metrics.get("total_return_pct") or 0
+    drawdown_pct = outcome.metrics.get("max_drawdown_pct")
+    sharpe = outcome.metrics.get("sharpe")
+    pessimistic_pct = total_pct if outcome.pessimistic_return_pct is None else outcome.pessimistic_return_pct
+    return {place: Cell(str(value), value) for place, value in outcome.setting.items()} | {
+        "Return": Cell(percent(total_pct), total_pct, beam=round(total_pct / largest_pct, 3)),
+        "Pessimistic fills": Cell(percent(pessimistic_pct), pessimistic_pct) if outcome.is_proved else Cell(NOTHING),
+        f"End equity, {currency}": Cell(number(outcome.end_equity, 0), outcome.end_equity),
+        "Max drawdown": Cell(measured(drawdown_pct, "%"), drawdown_pct),
+        "Sharpe": Cell(number(sharpe), sharpe),
+        "Fills": Cell(number(outcome.fills, 0), outcome.fills),
+        f"Fees, {currency}": Cell(number(outcome.fees, 0), outcome.fees),
+        "Traded": _traded(outcome),
+    }
+
+
+def _traded(outcome: Outcome) -> Cell:
+    if outcome.stopped:
+        return Cell(f"{STOPPED} until {outcome.stopped.at[:10]}", outcome.stopped.at, outcome.stopped.why)
+    return Cell("to the end", "to the end") if outcome.fills else Cell(f"{STOPPED} never")

@@ -1,0 +1,203 @@
+"""The market data that all settings of a sweep share, as tables with a row per bar and a column per instrument."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from decimal import localcontext
+from functools import cached_property
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Frame, Ints
+from quorum.agents.common.money import CONTEXT
+from quorum.agents.desk import Desk
+from quorum.agents.ingestion.corporate_actions import record_action
+from quorum.agents.series.dates import bars_of
+from quorum.agents.series.define import Bar
+from quorum.agents.skipping import are_regular_bars, starts_of
+from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
+from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+
+BARS_AT_ONCE = 16_384
+"""Number of a rule's `Bar` objects that are in memory. Each takes about 400 bytes."""
+
+
+class Action(NamedTuple):
+    """A split, a dividend or a delisting of the instrument with the index `k`."""
+
+    k: int
+    taken: ActionTaken
+    applied: ActionApplied
+    """As it applies to a book without a position."""
+
+
+class Market:
+    """Regular bars of instruments that share a calendar, with their corporate actions. Times are in ns.
+
+    Attributes:
+        times: When the bars of each row close. `starts` has the start of their period, in s.
+        has_bar: Whether an instrument has a bar in a row. If not, its `open`, `high`, `low` and `volume` are NaN.
+        price: The last price once a row has closed, adjusted for the actions since; 0 before the first bar.
+        can_fill: Whether an order can fill in a row, which takes a bar that shows no suspension.
+        actions_before: By row, the actions between the previous close and this row's open.
+        actions_at_close: By row, the actions at the very time of its close. They follow the strategy's answer.
+        marks: The times of the equity curve. `mark_rows` has the newest row at each.
+    """
+
+    def __init__(self, book: Book, frames: Sequence[Frame], inputs: Iterable[Event]) -> None:
+        """Lay out the data for books with these instruments and intervals. Raises NeedsEngineError."""
+        desk = Desk(book)
+        if not (frames and all(are_regular_bars(desk, frame) for frame in frames)):
+            raise NeedsEngineError("the archive has ticks, late bars, or bars of another length than features.bar_s")
+        self.bar_s = desk.bar_s
+        self.clock = desk.listed[0].clock
+        self._calendar = desk.listed[0].calendar
+        self._series = frames[0].series
+        self._newest_bars: tuple[int, list[Bar]] = -1, []
+
+        self._lay_out(desk, Frame.joined(frames, desk.instruments))
+        self._find_opens()
+        self._find_suspensions(book)
+
+        every = book.mark_every_min * NS_PER_MIN
+        first = self.times.item(0)
+        last = self.times.item(-1)
+        multiples = np.arange(first // every + 1, -(-last // every)) * every
+        self.marks: Ints = np.concatenate(([first], multiples, [last]))
+        self.mark_rows = self.times.searchsorted(self.marks, "right") - 1
+
+        # A run goes on until the mark after its last bar.
+        self.actions_before: dict[int, list[Action]] = defaultdict(list)
+        self.actions_at_close: dict[int, list[Action]] = defaultdict(list)
+        self.applied: dict[str, list[ActionApplied]] = {}
+        for event in inputs:
+            if event.observed_at <= -(-last // every) * every:
+                self._add_input(desk, event)
+        self.actions_before = dict(self.actions_before)
+        self.actions_at_close = dict(self.actions_at_close)
+
+    def __len__(self) -> int:
+        """Return the number of rows."""
+        return len(self.times)
+
+    def _lay_out(self, desk: Desk, frame: Frame) -> None:
+        self.times, firsts, rows = np.unique(frame.observed_at, return_index=True, return_inverse=True)
+        starts = starts_of(desk, frame)
+        self.starts = starts[firsts]
+        self._numbers = frame.number[firsts]
+        shape = len(self.times), len(desk.listed)
+        self.has_bar = np.zeros(shape, np.bool_)
+        self.has_bar[rows, frame.instrument] = True
+
+        is_aligned = (frame.number == self._numbers[rows]).all() and self.has_bar.sum() == len(frame)
+        if len(self.times) <= 1 or not is_aligned or (np.diff(self.starts) < self.bar_s).any():
+            raise NeedsEngineError("the archive has a single bar, or bars that overlap")
+        if (frame.values[:, :4] <= 0).any():
+            raise NeedsEngineError("the archive has prices that are not above 0")
+
+        table = np.full((5, *shape), np.nan)
+        table[:, rows, frame.instrument] = frame.values[:, :5].T
+        self.open, self.high, self.low, self._close, self.volume = table
+        self.newest_rows = np.maximum.accumulate(np.where(self.has_bar, np.arange(shape[0])[:, None], 0))
+        """The row of each instrument's newest bar; 0 before its first."""
+        self.price = np.nan_to_num(np.take_along_axis(self._close, self.newest_rows, axis=0))
+
+    def _find_opens(self) -> None:
+        """Work out when trading begins in each row, as the simulated exchange does."""
+        length = self.bar_s * NS_PER_S
+        opens = self.times - length
+        closes = self.times
+        if self._calendar:
+            opens, closes = self._calendar.trading_span(self._numbers, self.times, np.full(len(self), length))
+        is_cut = (length < NS_PER_DAY) & (opens != self._numbers)
+        if ((opens >= closes) | (closes < self.times) | is_cut).any() or (opens[1:] < self.times[:-1]).any():
+            raise NeedsEngineError("the archive has bars that lie partly outside the sessions of their calendar")
+
+        self.pause: Ints = np.append(0, opens[1:] - self.times[:-1])
+        """The time from the previous close to each row's open."""
+        self.lengths: Ints = closes - opens
+        """For how long each row's bars were traded."""
+        self._opening = np.minimum(OPENING_SHARE * self.lengths, LONGEST_OPENING_NS)
+
+    def _find_suspensions(self, book: Book) -> None:
+        had_volume = np.logical_or.accumulate(self.volume > 0)
+        before = np.vstack([np.zeros_like(self.price[:1]), self.price[:-1]])
+        is_unchanged = (before == 0) | (before == self._close)
+        is_suspended = (self.volume == 0) & (self.high == self.low) & (had_volume | is_unchanged)
+        self.can_fill = self.has_bar & ~(is_suspended & [each.has_volume for each in book.instruments])
+
+    def _add_input(self, desk: Desk, event: Event) -> None:
+        """Apply a corporate action to the prices, and note its row. A text changes nothing in such a book."""
+        if isinstance(event, NewsPublished | TweetPosted):
+            return
+        if not isinstance(event, ActionTaken):
+            raise NeedsEngineError(f"the archive has events of the type {type(event).__name__}")
+        holding = desk.holdings.get(event.key)
+        if holding is None:
+            return
+
+        k = holding.index
+        row = int(self.times.searchsorted(event.observed_at, "right"))
+        newest = self.newest_rows.item(row - 1, k) if row else 0
+        if row and self.has_bar[newest, k] and holding.market.priced_at != self.times[newest]:
+            holding.market.price = self._close.item(newest, k)
+            holding.market.priced_at = self.times.item(newest)
+        desk.now = event.observed_at
+        with localcontext(CONTEXT):
+            applied = record_action(desk, holding, event)
+        if applied is None:
+            return
+
+        self.applied.setdefault(event.key, []).append(applied)
+        if row and self.times[row - 1] == event.observed_at:
+            self.actions_at_close[row - 1].append(Action(k, event, applied))
+        else:
+            self.actions_before[row].append(Action(k, event, applied))
+        if applied.action != "delisting" and holding.market.price:
+            until = self.newest_rows[:, k].searchsorted(newest, "right")
+            self.price[row:until, k] = holding.market.price
+
+    def gets_open(self, row: int, delay_ns: int) -> bool:
+        """Return whether an order that arrives so long after the previous close fills at a row's open."""
+        return row >= len(self) or bool(delay_ns <= self.pause[row] or delay_ns < self._opening[row])
+
+    def may_gap(self, row: int) -> bool:
+        """Return whether the market may have been closed before a row, so that a take-profit gains from a gap."""
+        return bool(not self._calendar or self.pause[row] or not self._calendar.closes_at(self.times.item(row - 1) - 1))
+
+    def series(self, name: str) -> Floats:
+        """Return a published series as it is known at each close, with 0 until its first value."""
+        rows = self._series.get(name)
+        if rows is None or (np.diff(rows.occurred_at) < 0).any():
+            raise NeedsEngineError(f"the series {name} is missing, or has revisions")
+
+        # Each cell gets the number of its newest value, counted from 1.
+        newest = np.zeros((len(self) + 1, self.has_bar.shape[1] + 1), np.int64)
+        known_from = self.times.searchsorted(rows.observed_at)
+        newest[known_from, rows.instrument] = np.arange(1, len(rows.value) + 1)
+        newest = np.maximum(newest[:-1, :-1], newest[:-1, [EVERY_INSTRUMENT]])
+        values: Floats = np.append(0.0, rows.value)[np.maximum.accumulate(newest)]
+        return values
+
+    # The only instrument
+
+    @cached_property
+    def lists(self) -> list[list[float]]:
+        """Open, high, low, close and `can_fill` as lists, which a Python loop reads faster than arrays."""
+        return [each[:, 0].tolist() for each in (self.open, self.high, self.low, self._close, self.can_fill)]
+
+    def bars_around(self, row: int) -> tuple[int, list[Bar]]:
+        """Return some of the bars that a rule receives, among them that of `row`, and the row of the first."""
+        first = row - row % BARS_AT_ONCE
+        if self._newest_bars[0] != first:
+            rows = slice(first, first + BARS_AT_ONCE)
+            prices = np.hstack([each[rows] for each in (self.open, self.high, self.low, self._close, self.volume)])
+            places = np.zeros(len(prices), np.int64)
+            self._newest_bars = first, bars_of([self._calendar], self.bar_s, self.starts[rows], places, prices)
+        return self._newest_bars

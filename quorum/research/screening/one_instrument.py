@@ -1,0 +1,451 @@
+"""Screens a book with one instrument, in a loop that stops only at the bars on which something happens.
+
+Quantities are signed and in lots. An order is sized at one close, and fills at the next open at which trading is
+possible.
+"""
+
+from __future__ import annotations
+
+from math import ceil, floor, inf, isfinite
+
+import numpy as np
+
+from quorum.agents.common.money import PRICE_DIGITS
+from quorum.agents.common.position import sign
+from quorum.agents.common.rejections import retry_bars
+from quorum.agents.goals.adoption import SAME
+from quorum.agents.series.define import Want
+from quorum.replay.exchange.costs import usual_overrun_pct
+from quorum.research.screening.account import ROUNDING, Account, Terms, Traded, after_split
+from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.research.screening.answers import Answers
+from quorum.research.screening.market import Action, Market
+from quorum.schemas.book.book import Book
+
+Level = tuple[float | None, float | None]
+"""A stop or a take-profit, as a price or else in percent of the entry's price."""
+NO_LEVEL: Level = None, None
+
+
+class OneInstrument(Account):
+    """Trades one instrument by a strategy's answers."""
+
+    def __init__(self, book: Book, market: Market, answers: Answers) -> None:
+        """Start flat."""
+        super().__init__(book, market)
+        self._answers = answers
+        self._terms = Terms.of(book, book.instruments[0])
+        self._opens, self._highs, self._lows, self._closes, self._can_fill = market.lists
+        self._max_share = min(book.risk.max_position_pct or inf, book.risk.max_exposure_pct or inf) / 100
+        self._price = 0.0
+        self._is_delisted = False
+
+        # What the strategy wants.
+        self._side = 0
+        self._size = 0.0
+        self._stop = NO_LEVEL
+        self._take_profit = NO_LEVEL
+        self._must_enter = False
+        self._retry_row = 0
+        self._refusals = 0
+
+        # The position, and the orders that wait for an open.
+        self._held = 0.0
+        self._parts: list[float] = []
+        """What is left of each entry, oldest first. Each has its own order at the position's stop and take-profit."""
+        self._entry_price = 0.0
+        self._below = -inf
+        self._above = inf
+        self._moved_at = -1
+        self._exit = 0.0
+        self._entry = 0.0
+        self._max_notional = inf
+        self._booked_at = -1
+        self._history = [(0, self.cash, 0.0)]
+        """The row, the cash and the position after each booking."""
+
+    def run(self) -> Traded:
+        """Trade all bars. Raises NeedsEngineError, or what the strategy raises."""
+        market = self.market
+        count = len(market)
+        action_rows = sorted({*market.actions_before, *market.actions_at_close, count}, reverse=True)
+        row = 0
+        while row < count and not self._is_delisted:
+            self._pass_bar(row)
+
+            # The strategy runs on by itself until the account needs to see a bar.
+            while action_rows[-1] <= row:
+                action_rows.pop()
+            until = action_rows[-1]
+            if self._exit or self._entry or self._booked_at == row or row in market.actions_at_close:
+                until = row + 1
+            elif self._must_enter:
+                until = min(until, max(self._retry_row, row) + 1)
+            if not self._is_delisted:
+                row, want = self._answers.next_change(row, until, self._below, self._above)
+                self._decide(row, want)
+            row += 1
+
+        for action in market.actions_before.get(count, ()) if not self._is_delisted else ():
+            self._follow_action(count, action)
+        rows, cash, held = np.array(self._history).T
+        latest = rows.searchsorted(market.mark_rows, "right") - 1
+        equity = cash[latest] + held[latest] * self._terms.units * market.price[market.mark_rows, 0]
+        return self.result(equity, ends_open=bool(self._held))
+
+    # The venue
+
+    def _pass_bar(self, row: int) -> None:
+        """Apply the actions before a bar, fill the orders at its open, and let it reach the stop or the take-profit."""
+        for action in self.market.actions_before.get(row, ()):
+            self._follow_action(row, action)
+            if self._must_enter:
+                self._enter(row - 1, action.taken.observed_at)
+
+        if self._can_fill[row]:
+            if self._held * self._entry > 0 and not self._below < self._opens[row] < self._above:
+                self._entry = 0.0  # it would add to a position that ends here
+                self._note_refusal(row)
+            if self._exit:
+                self._fill_exit(row)
+            if self._entry:
+                self._fill_entry(row)
+        elif self._entry and self._max_share < inf and self._closes[row] != self._price:
+            raise NeedsEngineError("the price changed while an entry under a limit waited for trading to resume")
+
+        if self._lows[row] <= self._below or self._highs[row] >= self._above:
+            self._fill_level(row)
+
+    def _fill_exit(self, row: int) -> None:
+        if self._gaps_past_take_profit(row) and not self.market.may_gap(row) and self.book.venue.latency_ms:
+            raise NeedsEngineError("an exit and a take-profit met at one open")
+        self._fill(row, self._exit, self._fill_price(self._opens[row], self._exit))
+        self._exit = 0.0
+        while self._parts and sum(self._parts[1:]) >= abs(self._held):
+            del self._parts[0]
+
+    def _fill_entry(self, row: int) -> None:
+        terms = self._terms
+        side = self._side
+        ordered = abs(self._entry)
+        self._entry = 0.0
+        price = self._fill_price(self._opens[row], side)
+        if self._is_passed(self._opens[row], price, at_fill=True):
+            self._note_refusal(row)
+            self._give_up()
+            return
+
+        # A higher price than the last close may break a limit, or cost more than there is.
+        lots = ordered
+        if self._max_notional < inf:
+            lots = min(lots, floor(self._max_notional / (price * terms.units) * ROUNDING) - abs(self._held))
+        if side > 0 and not self.asks_for_loan(self._size * self.full_share):
+            cost = price * terms.units * (1 + terms.buy_fee) + terms.lot_fee
+            lots = min(lots, floor(self.cash / cost * ROUNDING))
+        if lots <= 0:
+            self._note_refusal(row)
+            self._must_enter = not self._held
+            self._booked_at = row
+            return
+
+        is_new = not self._held
+        self._refusals = 0
+        self._fill(row, side * lots, price)
+        self._parts = [lots] if is_new else [*self._parts, lots]
+        if is_new:
+            self._entry_price = price
+            self._place_levels(*self._levels())
+
+    def _note_refusal(self, row: int) -> None:
+        self._refusals += 1
+        self.check_retry(row + 1, self._refusals + 1)
+
+    def _fill_level(self, row: int) -> None:
+        """Close the position at its stop or its take-profit. If a bar reaches both, the stop fills."""
+        side = sign(self._held)
+        first = self._opens[row]
+        stop, take_profit = (self._below, self._above)[::side]
+        worst = self._lows[row] if side > 0 else self._highs[row]
+        if not self._can_fill[row]:
+            raise NeedsEngineError("a stop or a take-profit was reached during a suspension")
+
+        if side * (first - stop) <= 0:
+            reached = first
+        elif self._gaps_past_take_profit(row):
+            is_moved_behind = self._moved_at == row - 1
+            reached = first if is_moved_behind or self.market.may_gap(row) else take_profit
+        elif side * (worst - stop) <= 0:
+            reached = stop + self._overrun_pct(row) / 100 * (worst - stop)
+        else:
+            reached = take_profit
+        self._fill(row, -self._held, self._fill_price(reached, -side))
+        self.fills += len(self._parts) - 1
+        self._give_up()
+
+    def _overrun_pct(self, row: int) -> float:
+        """Return how far a stop fills from its trigger towards the bar's worst price."""
+        venue = self.book.venue
+        if venue.stop_overrun_pct is not None:
+            return venue.stop_overrun_pct
+        return usual_overrun_pct(self.market.lengths.item(row)) if venue.slippage_bps else 0.0
+
+    def _gaps_past_take_profit(self, row: int) -> bool:
+        return self._opens[row] >= self._above if self._held > 0 else self._opens[row] <= self._below
+
+    def _fill_price(self, price: float, side: float) -> float:
+        """Add slippage to a price, and round it to a tick against the order."""
+        ticks = self._terms.ticks
+        if side > 0:
+            price *= 1 + self.slippage
+            return ceil(price * ticks / ROUNDING) / ticks if ticks else price
+        price *= 1 - self.slippage
+        return max(floor(price * ticks * ROUNDING), 1) / ticks if ticks else price
+
+    def _fill(self, row: int, lots: float, price: float) -> None:
+        terms = self._terms
+        if terms.volume_lots < inf and 0 < self.market.volume.item(row, 0) * terms.volume_lots < abs(lots) * ROUNDING:
+            raise NeedsEngineError("venue.max_volume_pct has limited a fill")
+        notional = lots * terms.units * price
+        fee = abs(notional) * (terms.buy_fee if lots > 0 else terms.sell_fee) + abs(lots) * terms.lot_fee
+        self.fills += 1
+        self.fees += fee
+        self.note_fill(self.market.times.item(row), was_flat=not self._held)
+        self._book(row, -notional - fee, self._held + lots)
+
+    def _book(self, row: int, cash: float, held: float) -> None:
+        if self._held and not held:
+            self.trades += 1
+            self._below = -inf
+            self._above = inf
+        self.cash += cash
+        self._held = held
+        self._booked_at = row
+        self._history.append((row, self.cash, held))
+
+    # The desk
+
+    def _decide(self, row: int, want: Want | None) -> None:
+        """Follow a new answer and the actions at a close, and place the entry that is missing."""
+        self._price = self._closes[row]
+        if want:
+            self._adopt(row, want)
+        for action in self.market.actions_at_close.get(row, ()):
+            self._follow_action(row + 1, action)
+        if self._must_enter and (row >= self._retry_row or self._booked_at >= row):
+            self._enter(row, self.market.times.item(row))
+
+    def _adopt(self, row: int, want: Want) -> None:
+        side = sign(want.position)
+        size = abs(want.position)
+        is_same_size = side == self._side and size == self._size
+        if (self._entry or self._exit) and not is_same_size:
+            self._cancel(row, side)
+        if side != self._side:
+            self._stop = NO_LEVEL
+            self._take_profit = NO_LEVEL
+        self._side = side
+        self._size = size
+        self._retry_row = row
+        if want.stop or want.stop_pct or want.take_profit or want.take_profit_pct:
+            self._state_levels(row, want)
+
+        if self._held * side > 0:
+            if not is_same_size:
+                self._resize()
+        elif not self._entry:
+            self.orders += bool(self._held and not self._exit)
+            self._exit = -self._held
+            self._must_enter = bool(side)
+
+    def _cancel(self, row: int, side: int) -> None:
+        """Cancel what has waited through a suspension, because the strategy now wants another side."""
+        if side * self._held > 0 or side * self._entry > 0 or abs(self._exit) not in (0.0, abs(self._held)):
+            raise NeedsEngineError("a position was resized while an order waited for trading to resume")
+        self.check_cancel(row)
+        self._entry = 0.0
+
+    def _resize(self) -> None:
+        """Bring the position to the wanted size, at the present price and equity."""
+        if (self._stop, self._take_profit) != (NO_LEVEL, NO_LEVEL):
+            raise NeedsEngineError("strategy.rule has resized a position with its own stop or take-profit")
+        held = abs(self._held)
+        present = held / self._full_lots()
+        self._must_enter = self._size >= present + SAME
+        if self._size <= present - SAME:
+            least = max(1.0, self._terms.min_notional / (self._terms.units * self._price))
+            part = min(round(held * (1.0 - self._size / present)), floor((held - least) * ROUNDING))
+            if not self._is_too_small(part):
+                self._exit = -self._side * part
+                self.orders += 1
+
+    def _enter(self, row: int, now: int) -> None:
+        """Size and check the missing entry at a close, or at an action after it."""
+        terms = self._terms
+        held = max(self._held * self._side, 0.0)
+        full = self._full_lots()
+        lots = float(floor(max(self._size * full - held, 0.0) * ROUNDING))
+        if held and self._is_too_small(lots):
+            self._must_enter = False
+            return
+        if self._price * terms.ticks < 1 and terms.ticks:
+            raise NeedsEngineError("the price has fallen below one tick")
+        if self._is_passed(self._price, self._price, at_fill=False):
+            self.refused_from = self.refused_from or now
+            self._give_up()
+            return
+
+        if self._max_share < inf:
+            self._max_notional = self._max_share * self._equity()
+            lots = min(lots, floor(self._max_notional / (self._price * terms.units) * ROUNDING) - held)
+        if self._is_too_small(lots):
+            self.refused_from = self.refused_from or now
+            if row >= self._retry_row:
+                self._retry_row = row + retry_bars(self.market.bar_s)
+            return
+
+        self._entry = self._side * lots
+        self._must_enter = False
+        self.refused_from = 0
+        self.orders += 1 + sum(level != NO_LEVEL for level in self._levels())
+
+    def _give_up(self) -> None:
+        """Stop wanting the present side until the strategy's next answer."""
+        self._answers.end_trade(self._side)
+        self._side = 0
+        self._size = 0.0
+        self._must_enter = False
+
+    def _equity(self) -> float:
+        equity = self.cash + self._held * self._terms.units * self._price
+        if equity <= 0:
+            raise NeedsEngineError("the book has lost all its equity")
+        return equity
+
+    def _full_lots(self) -> float:
+        return self._terms.full_lots or self._equity() * self.full_share / (self._price * self._terms.units)
+
+    def _is_too_small(self, lots: float) -> bool:
+        return lots < 1 or lots * self._terms.units * self._price * ROUNDING < self._terms.min_notional
+
+    # Stops and take-profits
+
+    def _state_levels(self, row: int, want: Want) -> None:
+        """Note the levels of an answer, and move those of an open position. One that is left out keeps its value."""
+        before = self._stop, self._take_profit
+        if want.stop or want.stop_pct:
+            self._stop = self._on_tick(want.stop, -self._side), want.stop_pct
+        if want.take_profit or want.take_profit_pct:
+            self._take_profit = self._on_tick(want.take_profit, self._side), want.take_profit_pct
+        if self.book.exits.stop_pct and self._stop != NO_LEVEL:
+            raise NeedsEngineError("exits.stop_pct is set beside a stop of the strategy")
+        if self._entry and before != (self._stop, self._take_profit):
+            raise NeedsEngineError("a stop moved while its entry waited for trading to resume")
+
+        if self._held * self._side > 0:
+            levels = self._below, self._above
+            stop = self._stop if self._stop != before[0] else NO_LEVEL
+            take_profit = self._take_profit if self._take_profit != before[1] else NO_LEVEL
+            self._place_levels(stop, take_profit)
+            self.orders += (self._below != levels[0]) + (self._above != levels[1])
+            if take_profit != NO_LEVEL:
+                self._moved_at = row
+
+    def _levels(self) -> tuple[Level, Level]:
+        """Return the stop and the take-profit of an entry: the strategy's, or else the book's."""
+        exits = self.book.exits
+        stop = self._stop if self._stop != NO_LEVEL else (None, exits.stop_pct)
+        is_reachable = self._side > 0 or (exits.take_profit_pct or 0) < 100  # noqa: PLR2004 - no price falls by 100 %
+        books_take_profit = (None, exits.take_profit_pct if is_reachable else None)
+        return stop, self._take_profit if self._take_profit != NO_LEVEL else books_take_profit
+
+    def _place_levels(self, stop: Level, take_profit: Level) -> None:
+        ticks = self._terms.ticks
+        for way, (price, percent) in (-self._side, stop), (self._side, take_profit):
+            level = price
+            if percent and ticks:
+                entry = round(self._entry_price * ticks)
+                distance = max(round(round(entry * percent / 100, 6)), 1)
+                level = max(entry + way * distance, 1) / ticks
+            elif percent:
+                level = _decimal(self._entry_price * (1 + way * percent / 100))
+            if level and way < 0:
+                self._below = level
+            elif level:
+                self._above = level
+
+    def _on_tick(self, price: float | None, way: int) -> float | None:
+        """Turn a strategy's price into a level that lies above (`way` 1) or below the market, and is on a tick."""
+        if not price:
+            return None
+        price = _decimal(price / self._answers.shares)
+        ticks = self._terms.ticks
+        if not ticks:
+            return price
+        return max(ceil(price * ticks / ROUNDING) if way > 0 else floor(price * ticks * ROUNDING), 1) / ticks
+
+    def _is_passed(self, market_price: float, price: float, *, at_fill: bool) -> bool:
+        """Return whether an entry at `price` would already be beyond its own stop or take-profit."""
+        stop = self._stop[0]
+        take_profit = self._take_profit[0]
+        if stop and self._side * (market_price - stop) <= 0:
+            return True
+        return bool(take_profit and (self._side * (take_profit - price) < 0 or (at_fill and take_profit == price)))
+
+    # Corporate actions
+
+    def _follow_action(self, row: int, action: Action) -> None:
+        """Book a corporate action that comes before a row."""
+        applied = action.applied
+        at = action.taken.observed_at
+        value = self._held * self._terms.units
+        price = float(applied.price)
+        if applied.action == "delisting":
+            self._is_delisted = True
+            self._must_enter = False
+            self._entry = 0.0
+            self._exit = 0.0
+            if value:
+                self.note_payout(at, row, value * (price - self._price))
+                self.note_fill(at, was_flat=False)
+                self._book(row, value * price, 0.0)
+            return
+
+        self._answers.follow(action)
+        self._price = price
+        self._booked_at = row - 1
+        if applied.action == "dividend":
+            self.cash += value * action.taken.per_share
+            self._history.append((row, self.cash, self._held))
+        elif at == self._last_fill_at and (self._below > -inf or self._above < inf):
+            raise NeedsEngineError("a split came before an entry's stop or take-profit was settled")
+        else:
+            self._split(row, applied.new_shares / applied.old_shares)
+
+    def _split(self, row: int, ratio: float) -> None:
+        self._entry = after_split(self._entry, 0.0 if self._exit else self._held, ratio)
+        self._exit = after_split(self._exit, self._held, ratio)
+        held = after_split(self._held, 0.0, ratio)
+        self.cash += (self._held * ratio - held) * self._terms.units * self._price
+        self._held = held
+        self._history.append((row, self.cash, held))
+
+        # The prices of orders move to the nearest tick.
+        def restated(price: float) -> float:
+            ticks = self._terms.ticks
+            return (
+                max(round(round(price * ticks / ratio, 6)), 1) / ticks
+                if ticks and isfinite(price)
+                else _decimal(price / ratio)
+            )
+
+        self._parts = [each * ratio for each in self._parts]
+        self._entry_price /= ratio
+        self._below = restated(self._below)
+        self._above = restated(self._above)
+        self._stop = self._stop[0] and restated(self._stop[0]), self._stop[1]
+        self._take_profit = self._take_profit[0] and restated(self._take_profit[0]), self._take_profit[1]
+
+
+def _decimal(price: float) -> float:
+    """Round a level as the engine does without a tick size, so that a bar which touches it exactly reaches it."""
+    return float(f"{price:.{PRICE_DIGITS}g}")

@@ -1,0 +1,141 @@
+"""Screens one book: computes what its strategy wants, and trades that in floats."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import cast
+
+import msgspec
+import numpy as np
+
+from quorum.agents.common.frame import Floats, Frame
+from quorum.agents.desk import Desk
+from quorum.agents.series.portfolio import PortfolioDefinition
+from quorum.replay.backtest import Data
+from quorum.research.screening import targets
+from quorum.research.screening.account import Traded
+from quorum.research.screening.allow_list import NeedsEngineError, trades_as_portfolio
+from quorum.research.screening.answers import Answers, ColumnAnswers, RuleAnswers
+from quorum.research.screening.market import Market
+from quorum.research.screening.one_instrument import OneInstrument
+from quorum.research.screening.portfolio import Portfolio
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionTaken
+from quorum.strategies.columns.answers import Answer
+from quorum.strategies.columns.rows import Table
+from quorum.strategies.host.columns import ALL, Columns
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.published import require_series
+from quorum.strategies.host.strategy import StrategyHost
+from quorum.strategies.library import FOLLOWERS, built_in_name, followed_suffix
+
+TOLERANCE_PCT = PortfolioDefinition.tolerance_pct
+"""That of a portfolio which states none, such as `follow_weights`."""
+
+
+class Screen:
+    """Screens many books on the same data, and keeps what the next book is likely to need again."""
+
+    def __init__(self, data: Data) -> None:
+        """Take data that is in memory. Nothing is computed yet."""
+        self._data = data
+        self._frames = cast("Sequence[Frame]", data.frames)
+        self._market: tuple[bytes, Market | str] = b"", ""
+        self._tables: tuple[object, dict[int, Table]] = None, {}
+
+    def market_of(self, book: Book) -> Market:
+        """Return the tables of the market as a book sees them. Raises NeedsEngineError."""
+        volumes = [each.has_volume for each in book.instruments]
+        key = msgspec.json.encode((book.features.bar_s, book.mark_every_min, volumes))
+        if key != self._market[0]:
+            try:
+                self._market = key, Market(book, self._frames, self._data.inputs)
+            except NeedsEngineError as error:
+                self._market = key, str(error)
+        if isinstance(self._market[1], str):
+            raise NeedsEngineError(self._market[1])
+        return self._market[1]
+
+    def trade(self, book: Book) -> Traded:
+        """Screen a book that `check_allowed` accepts. Raises NeedsEngineError, or what its strategy raises."""
+        market = self.market_of(book)
+        if trades_as_portfolio(book):
+            return Portfolio(book, market, self._targets(book, market)).run()
+        return OneInstrument(book, market, self._answers(book, market)).run()
+
+    def _answers(self, book: Book, market: Market) -> Answers:
+        if _follows(book, "signal"):
+            return ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
+        host = self._host(book)
+        if host.columns:
+            columns = self._columns(host.columns, market)[0]
+            return ColumnAnswers(book, market, columns, reenters=host.definition.reenters)
+        if self._data.past:
+            self._data.past.warm_inputs(host.inputs)
+        return RuleAnswers(book, market, host)
+
+    def _targets(self, book: Book, market: Market) -> targets.Targets:
+        if _follows(book, "signal"):
+            return targets.of_signals(book, market, _signal(book, market))
+        if _follows(book, "weights"):
+            return targets.of_published_weights(book, market, _suffix(book), TOLERANCE_PCT)
+
+        columns = self._host(book).columns
+        if columns is None:
+            raise NeedsEngineError("strategy.rule trades a portfolio bar by bar, and not from columns")
+        found = self._columns(columns, market)
+        if columns.definition.weights:
+            missing = np.zeros(len(market))
+            weights = np.column_stack([found[ALL].get(symbol, missing) for symbol in columns.symbols])
+            rows = np.flatnonzero(~np.isnan(weights).any(axis=1))
+            return targets.of_weights(book, rows, weights[rows], TOLERANCE_PCT)
+        if any(answer.keys() != {"position"} for answer in found.values()):
+            raise NeedsEngineError("strategy.rule returns more than positions for several instruments")
+        return targets.of_signals(book, market, np.column_stack([each["position"] for each in found.values()]))
+
+    def _host(self, book: Book) -> StrategyHost:
+        """Load a book's strategy beside a desk that never trades."""
+        desk = Desk(book)
+        desk.series = self._frames[0].series
+        host = cast("StrategyHost", Host(desk).strategy)
+        require_series(host.inputs.graph, host.inputs.read, self._frames[0])
+        return host
+
+    def _columns(self, columns: Columns, market: Market) -> dict[int, Answer]:
+        """Return a vectorized strategy's output by instrument, or for `ALL`, with a value or NaN for each row."""
+        inputs = columns.inputs
+        key = inputs.desk.book.strategy.code, inputs.graph.keys, inputs.bars_of_history, self._market[0]
+        if key != self._tables[0]:
+            if self._data.past:
+                self._data.past.warm_inputs(inputs)
+            actions = [each for each in self._data.inputs if type(each) is ActionTaken]
+            self._tables = key, columns.tables(self._frames, actions)
+
+        found = {}
+        for k, table in self._tables[1].items():
+            answer = columns.untested_answer(table) if len(table.times) else {"position": np.empty(0)}
+            found[k] = _by_row(answer, table, market, starts_with_latest=k == ALL)
+        return found
+
+
+def _follows(book: Book, kind: str) -> bool:
+    return book.strategy.code is not None and built_in_name(book.strategy.code) == FOLLOWERS[kind]
+
+
+def _signal(book: Book, market: Market) -> Floats:
+    return market.series(f"signal{_suffix(book)}")
+
+
+def _suffix(book: Book) -> str:
+    return followed_suffix(book.strategy.code) if book.strategy.code else ""
+
+
+def _by_row(answer: Answer, table: Table, market: Market, *, starts_with_latest: bool) -> Answer:
+    """Move an answer from its table's rows to the market's. A portfolio starts with its latest weights from before."""
+    places = table.times.searchsorted(market.starts)
+    has_row = np.append(table.times, -1)[places] == market.starts
+    places[~has_row] = -1
+    if starts_with_latest and has_row[0]:
+        stated = np.flatnonzero(~np.isnan(next(iter(answer.values()))[: places[0] + 1]))
+        places[0] = stated[-1] if len(stated) else -1
+    return {name: np.append(column, np.nan)[places] for name, column in answer.items()}

@@ -1,0 +1,51 @@
+"""Screening has the trades and the daily equity of the full engine, or it hands the book over."""
+
+from __future__ import annotations
+
+from collections import Counter
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
+from tests.support.research.screened_books import BOOKS_PER_MARKET, random_books
+
+
+def compared(seed: int, folder: Path) -> Counter[str]:
+    """Compare a market's books, and count them by why they were handed over; "" if they were not."""
+    reasons = Counter[str]()
+    for shared, book in random_books(seed, folder):
+        check_allowed(book)
+        try:
+            screened = shared.screened(book)
+        except NeedsEngineError as error:
+            reasons[str(error)] += 1
+            continue
+        proved = shared.outcome(book, {})
+        reasons[""] += 1
+
+        assert not proved.failure
+        assert (screened.trades, screened.fills, screened.orders) == (proved.trades, proved.fills, proved.orders), seed
+        assert (screened.days, screened.market) == (proved.days, proved.market)
+        assert (screened.traded_to_the_end, screened.ends_open) == (proved.traded_to_the_end, proved.ends_open)
+        assert screened.fees == pytest.approx(proved.fees, rel=1e-5, abs=1e-6)
+        equity = [np.cumprod(1 + np.array(each.returns)) for each in (screened, proved)]
+        np.testing.assert_allclose(equity[0], equity[1], rtol=1e-5, err_msg=f"seed {seed}")
+    return reasons
+
+
+@pytest.fixture(autouse=True)
+def in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_each_kind_of_strategy_is_screened_like_the_engine_runs_it(seed: int, tmp_path: Path) -> None:
+    assert compared(seed, tmp_path)[""]
+
+
+@pytest.mark.slow
+def test_500_random_books_agree_and_at_most_a_tenth_needs_the_engine(tmp_path: Path) -> None:
+    reasons = sum((compared(seed, tmp_path) for seed in range(500 // BOOKS_PER_MARKET)), Counter[str]())
+    assert reasons[""] >= 450, reasons

@@ -202,3 +202,4 @@ nav:
           - decisions/0025-strategies-outside-one-reconciling-step.md
           - decisions/0026-providers-through-a-library.md
           - decisions/0027-one-trip-through-the-journal.md
+          - decisions/0028-sweeps-screen-then-prove.md

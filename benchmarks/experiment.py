@@ -18,7 +18,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
+from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS
+from quorum.research.experiments.summary import SUMMARY
 from tests.support.research.experiment import STOPS, is_under_way, write_matrix
 
 PRIVATE = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}

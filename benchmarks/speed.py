@@ -1,8 +1,10 @@
 """Time whole commands beside other engines, and print each ratio: `make bench`.
 
 The exit status is 1 if a ratio is above its limit in `MOST` or a third worse than in `recorded.json`, if a peer trades
-differently, or if a case cannot run. benchmarks/README.md describes the cases. `--memory YEARS` instead prints the peak
-memory of replays over one year and over so many.
+differently, if a case cannot run, or if a backtest makes more calls than `MOST_CALLS` allows.
+
+benchmarks/README.md describes the cases. `--memory YEARS` instead prints the peak memory of replays over one
+year and over so many.
 """
 
 from __future__ import annotations
@@ -36,20 +38,30 @@ from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 from tests.support.pinned import pinned
 from tests.support.realdata import BARS, REAL_DATA
+from tests.support.replay.calls import MOST_CALLS, calls
 
 RECORDED = HERE / "recorded.json"
 WITH_PANDAS = HERE.parent / ".venv-crosscheck/bin/python"
 """It has both Quorum and backtesting.py."""
 WORSE = 4 / 3
-MOST = {"daily": 0.8, "minutes": 1.3, "brackets": 1.5, "quiet": 0.5, "ten": 1.5, "sweep_levels": 1.2}
-"""The most time that a case may take, over that of backtesting.py."""
+MOST = {
+    "sweep_levels": 1.0,
+    "sweep_signals": 0.2,
+    "rank_signals": 2.0,
+    "rank_portfolios": 0.5,
+    "notebook": 3.5,
+    "stocks": 3.0,
+    "month": 0.75,
+}
+"""The most time that a case may take, over that of its peer."""
 SHORT_RUNS = 5
 """Of a command that takes about a second, the fastest of so many runs counts."""
 EQUITY_TOLERANCE = 0.01
+LEAST_CORRELATION = 0.99
 YEAR, TWEETS = BARS / "bitfinex_btcusd_1m_2018.parquet", REAL_DATA / "text/tweets_account_bitcoin.jsonl.gz"
+SPY = (REAL_DATA / "lean/equity/usa/daily/spy.zip").absolute()
 INSTRUMENT = "BTC/USD@synthetic"
 """The name in the example book. All bars here are real, except beside the ticks."""
-FASTS, SLOWS = (",".join(map(str, periods)) for periods in (range(5, 25), range(26, 126, 2)))
 BOOK: dict[str, Any] = pinned(
     {
         "name": "ema",
@@ -61,7 +73,6 @@ BOOK: dict[str, Any] = pinned(
         "venue": {"taker_bps": 10, "slippage_bps": 0, "latency_ms": 0, "max_volume_pct": None},
     }
 )
-LONG_ONLY = {"instruments.0.shortable": False}
 DAILY = {"features.bar_s": 86_400, "mark_every_min": 1_440}
 HOURS, TICK_DAYS = 17_520, 31
 STOPS_BPS, PROFITS_BPS = (",".join(str(step * n) for n in range(1, 11)) for step in (50, 100))
@@ -98,6 +109,15 @@ class Timed(NamedTuple):
     beside: str = ""
 
 
+class Swept(NamedTuple):
+    """What `peers/sweeps.py` has measured, in processor seconds, and the final equity of each setting."""
+
+    whole_command: Used
+    ranking_s: float
+    whole_s: float
+    equities: list[float]
+
+
 class Cases:
     """The cases, and the inputs that they share. Each exits with a sentence if it fails."""
 
@@ -116,8 +136,7 @@ class Cases:
 
     def notebook(self) -> Timed:
         """Follow new signals over twenty years of SPY in a process that has done so before. The median counts."""
-        days = (REAL_DATA / "lean/equity/usa/daily/spy.zip").absolute()
-        calls = np.loadtxt(measured(WITH_PANDAS, HERE / "peers/notebook.py", days, self._folder).printed)
+        calls = np.loadtxt(measured(WITH_PANDAS, HERE / "peers/notebook.py", SPY, self._folder).printed)
         for _, fills, equity, _, entries, their_equity in calls:
             check_same("backtesting", f"{entries} {their_equity}", fills, equity)
         ours_s, _, _, theirs_s, _, _ = np.median(calls, axis=0).tolist()
@@ -160,12 +179,11 @@ class Cases:
         """Sweep ten stops and ten take-profits over Apple's days."""
         varied = f"--vary=strategy.with.stop_bps={STOPS_BPS}", f"--vary=strategy.with.profit_bps={PROFITS_BPS}"
         ours = self._sweep(self._edited(self._days, DAILY, BRACKET), *varied)
-        alone = self._sweep(self._edited(self._days, DAILY, BRACKET), *varied, "--workers=1")
         theirs = _in_peer("backtesting", self._days, 12, 26, STOPS_BPS, PROFITS_BPS)
-        return Timed(ours, theirs.seconds, f"{self._entries(theirs)}; with one worker {alone.seconds:.3g} s")
+        return Timed(ours, theirs.seconds, self._entries(theirs))
 
     def sweep_minutes(self) -> Timed:
-        """Sweep two stops and two take-profits over the year of minutes, which the compiled loops cannot do."""
+        """Sweep two stops and two take-profits over the year of minutes. So few settings are not screened."""
         varied = "--vary=strategy.with.stop_bps=50,100", "--vary=strategy.with.profit_bps=100,200"
         ours = self._sweep(self._edited(YEAR, {}, BRACKET), *varied)
         theirs = _in_peer("backtesting", YEAR, 12, 26, "50,100", "100,200")
@@ -189,15 +207,48 @@ class Cases:
         alone = self._replay(book, "--set=strategy.mode=advisory", "--set=analysts.models=[]")
         return Timed(self._replay(book), alone.seconds)
 
-    def sweep(self) -> Timed:
-        """Sweep 20 fast and 50 slow periods of the built-in cross."""
-        book = self._book(YEAR, LONG_ONLY)
-        self._sweep(book, "--vary=features.ema_slow=5000:8000:1000", "--workers=1", "--to=2018-01-08")  # compiles
-        ours = self._sweep(book, f"--vary=features.ema_fast={FASTS}", f"--vary=features.ema_slow={SLOWS}")
-        theirs = _in_peer("raptorbt", YEAR, FASTS, SLOWS, sides="long")
-        for row, printed in zip(self._swept(), theirs.printed, strict=True):
-            check_same("raptorbt", printed, int(row["fills"]), float(row["end_equity"]))
-        return Timed(ours, theirs.seconds)
+    def sweep_signals(self) -> Timed:
+        """Sweep 1,000 signals over twenty years of SPY, with the proofs and the verdict on luck."""
+        ours = self._swept_signals
+        theirs = self._sweep_in("backtesting", "signals")
+        _check_equities("backtesting", ours, theirs)
+        return Timed(ours.whole_command, theirs.whole_command.seconds)
+
+    def rank_signals(self) -> Timed:
+        """Time that sweep until its ranking is known, in a process that has swept before."""
+        theirs = self._sweep_in("vectorbt", "signals")
+        _check_equities("vectorbt", self._swept_signals, theirs)
+        return Timed(Used(self._swept_signals.ranking_s), theirs.ranking_s)
+
+    def rank_portfolios(self) -> Timed:
+        """Time 50 portfolios of 100 stocks until their ranking is known. vectorbt sizes its orders at the fill."""
+        ours = self._sweep_in("quorum", "portfolios")
+        theirs = self._sweep_in("vectorbt", "portfolios")
+        correlation = np.corrcoef(ours.equities, theirs.equities)[0, 1]
+        if correlation < LEAST_CORRELATION:
+            sys.exit(f"the final equities of Quorum and vectorbt correlate by only {correlation:.3f}")
+        return Timed(Used(ours.ranking_s), theirs.ranking_s, f"with proofs {ours.whole_s:.3g} s")
+
+    @cached_property
+    def _swept_signals(self) -> Swept:
+        return self._sweep_in("quorum", "signals")
+
+    def _sweep_in(self, engine: str, case: str) -> Swept:
+        python = WITH_PANDAS if engine == "quorum" else PEERS
+        used = measured(python, HERE / "peers/sweeps.py", engine, case, SPY, self._folder)
+        times, equities = (list(map(float, line.split())) for line in used.printed)
+        return Swept(used, times[0], times[1], equities)
+
+    def month(self) -> Timed:
+        """Replay January's minutes. The time for its first hour is taken off on both sides, as the start."""
+        year = pq.read_table(YEAR)
+        seconds = []
+        for name, minutes in ("month", 31 * 1_440), ("hour", 60):
+            bars = self._folder / f"{name}.parquet"
+            pq.write_table(year.slice(0, minutes), bars)
+            seconds.append((self._replay(self._edited(bars, {})).seconds, self._peer("nautilus", bars)))
+        ours_s, theirs_s = np.subtract(seconds[0], seconds[1])
+        return Timed(Used(ours_s), theirs_s)
 
     def stocks(self) -> Timed:
         """Hold the tenth of the stocks that has risen most.
@@ -303,15 +354,18 @@ ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
     Cases.daily: ("five years of daily bars", "backtesting.py"),
     Cases.notebook: ("20 years of days, in a running notebook", "backtesting.py"),
     Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py"),
+    Cases.month: ("a month of them, without the start", "NautilusTrader"),
     Cases.brackets: ("the same with stop and take-profit", "backtesting.py"),
     Cases.quiet: ("the same year, 153 trades", "backtesting.py"),
     Cases.ten: ("ten instruments, two years of hours", "backtesting.py"),
     Cases.sweep_levels: ("100 stops and take-profits, days", "backtesting.py"),
+    Cases.sweep_signals: ("1,000 signals, 20 years of days", "backtesting.py"),
+    Cases.rank_signals: ("the same, until the ranking", "vectorbt, warm"),
+    Cases.rank_portfolios: ("50 portfolios, until the ranking", "vectorbt, warm"),
     Cases.sweep_minutes: ("4 stops and take-profits, a year of minutes", "backtesting.py"),
     Cases.moving_stop: ("a stop that moves every minute, a month", "no stop"),
     Cases.ticks: ("a month of ticks", "its bars"),
     Cases.voters: ("three voters, a year of minutes", "its rule alone"),
-    Cases.sweep: ("1,000 settings over that year, compiled", "raptorbt"),
     Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline"),
     Cases.latency: ("Kafka, tick to order, p99", "two bare steps"),
     Cases.embedded: ("embedded log, tick to order, p99", "two bare steps"),
@@ -319,8 +373,13 @@ ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
 """Each case with its title and what it is compared with."""
 
 
-def _in_peer(engine: str, bars: Path | str, *settings: object, sides: str = "both") -> Used:
-    return measured(PEERS, HERE / "peers/ema_cross.py", engine, bars, sides, *settings)
+def _in_peer(engine: str, bars: Path | str, *settings: object) -> Used:
+    return measured(PEERS, HERE / "peers/ema_cross.py", engine, bars, *settings)
+
+
+def _check_equities(engine: str, ours: Swept, theirs: Swept) -> None:
+    if not np.allclose(ours.equities, theirs.equities, rtol=0, atol=EQUITY_TOLERANCE):
+        sys.exit(f"the final equities of a sweep differ from those of {engine}")
 
 
 def _repeated(years: int) -> pa.Table:
@@ -371,12 +430,20 @@ def run(names: Sequence[str], *, has_all_peers: bool = True) -> Iterator[str]:
                 yield f"{name} has a ratio of {ratio:.2f}, a third worse than the recorded {recorded[name]}"
 
 
+def check_calls() -> Iterator[str]:
+    """Print the calls of Python functions, which noise cannot move, and yield a sentence for each that is too many."""
+    for name, count in calls().items():
+        print(f"calls per {name}: {count:,.1f}, at most {MOST_CALLS[name]:,}")
+        if count > MOST_CALLS[name]:
+            yield f"a {name} takes {count:,.1f} calls, above its limit of {MOST_CALLS[name]:,}"
+
+
 if __name__ == "__main__":
     parser, every = argparse.ArgumentParser(description=__doc__), [case.__name__ for case in ROWS]
     parser.add_argument("--only", nargs="+", choices=every, default=every, help="cases to measure")
     parser.add_argument("--brief", action="store_true", help="leave out NautilusTrader and vectorbt")
     parser.add_argument("--memory", type=int, metavar="YEARS", help="compare peak memory with that of a longer run")
     if not (options := parser.parse_args()).memory:
-        sys.exit("\n".join(run(options.only, has_all_peers=not options.brief)) or 0)
+        sys.exit("\n".join([*run(options.only, has_all_peers=not options.brief), *check_calls()]) or 0)
     with ExitStack() as opened:
         print(*Cases(opened).peaks(options.memory), sep="\n")

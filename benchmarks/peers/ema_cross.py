@@ -1,4 +1,4 @@
-"""The EMA cross in other engines: `python ema_cross.py ENGINE BARS.parquet long|both FASTS SLOWS [STOPS PROFITS]`.
+"""The EMA cross in other engines: `python ema_cross.py ENGINE BARS.parquet FASTS SLOWS [STOPS PROFITS]`.
 
 The book holds one unit on the side of the fast average, trades at the next open and pays 10 bps. For each combination
 of the periods and the levels in bps, which are lists with commas, it prints the number of entries and the final equity.
@@ -7,16 +7,13 @@ what it needs.
 """
 
 import sys
-from functools import cache
 from itertools import product
 
 import numpy as np
 import pyarrow.parquet as pq
 
 CASH, FEE = 100_000_000, 0.001
-engine, paths, sides, *periods = sys.argv[1:]
-if engine == "raptorbt":
-    sys.modules["pandas"] = None  # Arrow would import it because other engines have installed it
+engine, paths, *periods = sys.argv[1:]
 
 
 def wanted(fast, slow):
@@ -27,7 +24,7 @@ def wanted(fast, slow):
         seeded = np.concatenate((np.full(n - 1, np.nan), [bars["close"][:n].mean()], bars["close"][n:]))
         return pd.Series(seeded).ewm(span=n, adjust=False).mean()
 
-    return np.sign(ema(fast) - ema(slow)).fillna(0).clip(lower=0 if sides == "long" else -1).to_numpy()
+    return np.sign(ema(fast) - ema(slow)).fillna(0).to_numpy()
 
 
 def backtesting(settings):
@@ -55,18 +52,6 @@ def backtesting(settings):
     for setting in settings:
         result = backtest.run(periods=setting[:2], **dict(zip(("stop", "profit"), setting[2:], strict=False)))
         yield result["# Trades"] + len(result["_strategy"].trades), result["Equity Final [$]"]
-
-
-def raptorbt(pairs):
-    import raptorbt as r
-
-    config = r.BacktestConfig(initial_capital=CASH, fees=FEE, fill_timing="next_bar_open")
-    one_unit = {"position_sizes": 1.5 * bars["close"] / CASH, "instrument_config": r.InstrumentConfig(lot_size=1)}
-    ema, at = cache(lambda n: r.ema(bars["close"], n)), times.astype(np.int64)
-    for fast, slow in pairs:
-        signals = ema(fast) > ema(slow), ema(fast) < ema(slow)
-        found = r.run_single_backtest(at, *bars.values(), *signals, config=config, **one_unit).metrics
-        yield found.total_trades, found.end_value
 
 
 def vectorbt(pairs):

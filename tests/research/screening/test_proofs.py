@@ -205,7 +205,7 @@ def test_other_processes_give_the_same_table(monkeypatch: pytest.MonkeyPatch) ->
 
 @pytest.mark.nightly
 def test_ray_gives_the_same_table() -> None:
-    command = [sys.executable, "-P", "-m", "quorum", "sweep", "book.yaml", STOPS]
+    command = [sys.executable, "-P", "-m", "quorum.cli", "sweep", "book.yaml", STOPS]
     subprocess.run([*command, "--ray=local", "--out=ray"], check=True, capture_output=True)
     quorum("sweep", "book.yaml", STOPS)
     assert (OUT / "sweep.csv").read_bytes() == Path("ray/sweep.csv").read_bytes()

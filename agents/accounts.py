@@ -9,12 +9,12 @@ from __future__ import annotations
 from decimal import Context, Decimal
 from typing import Any
 
-from quorum.agents.common.actions import book_action
-from quorum.agents.common.money import CONTEXT, ZERO, plain
-from quorum.agents.common.position import change_position
-from quorum.agents.common.rates import converted
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Balance, Purchase
+from quorum.ledger.corporate_actions import book_action
+from quorum.ledger.money import CONTEXT, ZERO, plain
+from quorum.ledger.position import change_position
+from quorum.ledger.rates import converted
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import Booked, EquityMarked, PositionChanged
 from quorum.schemas.events.actions import ActionApplied

@@ -12,17 +12,11 @@ from typing import Any, TypeVar, get_type_hints
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import Calendar, Clock, calendars, clocks, entry_hours
-from quorum.agents.common.changes import limits_with, permitted
-from quorum.agents.common.frame import Published
-from quorum.agents.common.money import CONTEXT, ONE, ZERO, exact
-from quorum.agents.common.position import OpenTrade, Position
-from quorum.agents.common.rates import Rates, converted
-from quorum.agents.common.seen import SeenEntries
-from quorum.agents.common.snapshot import NEVER, pack, unpack
+from quorum.agents.policy.setting_changes import limits_with, permitted
 from quorum.agents.state.memory import Memory
 from quorum.agents.state.rollout import RolloutState
+from quorum.agents.state.seen import SeenEntries
+from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.agents.state.texts import Texts
 from quorum.agents.state.trading import (
     Accounts,
@@ -43,6 +37,12 @@ from quorum.agents.state.trading import (
     Wait,
 )
 from quorum.agents.state.voting import Voting
+from quorum.ledger.money import CONTEXT, ONE, ZERO, exact
+from quorum.ledger.position import OpenTrade, Position
+from quorum.ledger.rates import Rates, converted
+from quorum.market.bars import Candle
+from quorum.market.calendar import Calendar, Clock, calendars, clocks, entry_hours
+from quorum.market.frame import Published
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS

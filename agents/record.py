@@ -8,10 +8,6 @@ from decimal import Decimal
 from quorum.agents import accounts, timetable
 from quorum.agents.breakers import board, faults, losses, markets, strategy, venue, voters
 from quorum.agents.commands.dispatch import COMMANDS, is_allowed
-from quorum.agents.common.actions import DELISTED
-from quorum.agents.common.money import ZERO
-from quorum.agents.common.order import NOT_RESTING, TOO_SMALL_ALONE
-from quorum.agents.common.position import sign
 from quorum.agents.consensus import chart, documents, outcomes, questions, tally, voting
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import authors, progress, restating
@@ -24,6 +20,10 @@ from quorum.agents.orders.protection import forget_closed_lots
 from quorum.agents.orders.reconciliation import is_at_rest
 from quorum.agents.risk import permits, reviews
 from quorum.agents.rollout import stages
+from quorum.ledger.corporate_actions import DELISTED
+from quorum.ledger.money import ZERO
+from quorum.ledger.order_states import NOT_RESTING, TOO_SMALL_ALONE
+from quorum.ledger.position import sign
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound, Command

@@ -15,13 +15,19 @@ import msgspec
 
 from quorum.agents.commands.dispatch import is_allowed
 from quorum.agents.commands.positions import is_locked
-from quorum.agents.common.changes import Outstanding, change_refusal, misnamed, retirement_refusal, settings_sha256
-from quorum.agents.common.money import CONTEXT, plain
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
+from quorum.agents.policy.setting_changes import (
+    Outstanding,
+    change_refusal,
+    misnamed,
+    retirement_refusal,
+    settings_sha256,
+)
 from quorum.agents.risk.limits import withdrawable
 from quorum.agents.settings import continued, started
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import begin, step
+from quorum.ledger.money import CONTEXT, plain
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.errors import BookError, StoppedError

@@ -5,9 +5,6 @@ from __future__ import annotations
 from decimal import localcontext
 
 from quorum.agents.breakers import board, losses, markets, strategy
-from quorum.agents.common.actions import DELISTED
-from quorum.agents.common.changes import surviving
-from quorum.agents.common.money import CONTEXT
 from quorum.agents.consensus import voting
 from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk, Holding
@@ -15,6 +12,7 @@ from quorum.agents.goals import authors, progress, restating
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.memory import lessons
 from quorum.agents.orders import requests
+from quorum.agents.policy.setting_changes import surviving
 from quorum.agents.record import record_stages
 from quorum.agents.risk import permits, reviews
 from quorum.agents.rollout import stages
@@ -23,6 +21,8 @@ from quorum.agents.state.trading import Answers, Balance, Goal
 from quorum.agents.state.voting import voting_setup
 from quorum.agents.text.table import table
 from quorum.agents.timetable import EXPIRING, NOT_CURRENT
+from quorum.ledger.corporate_actions import DELISTED
+from quorum.ledger.money import CONTEXT
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 

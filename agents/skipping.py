@@ -17,17 +17,17 @@ from numpy.typing import NDArray
 
 from quorum.agents.breakers import losses
 from quorum.agents.breakers.windows import SLOTS, remember
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES, date_of
 from quorum.agents.ingestion.indicators import count_bar
-from quorum.agents.series.dates import bars_of, candle_of
-from quorum.agents.series.define import Bar
-from quorum.agents.series.streaming import Bars
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped
+from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.zones import DAY_S
+from quorum.series.dates import bars_of, candle_of
+from quorum.series.define import Bar
+from quorum.series.streaming import Bars
 
 MOST_ROWS = 16_384
 

@@ -18,12 +18,6 @@ from math import inf
 from quorum.agents import accounts, timetable
 from quorum.agents.breakers import board, faults, losses, markets, strategy
 from quorum.agents.commands import manual_trades
-from quorum.agents.common.bars import BAR_POLL_NS, Candle
-from quorum.agents.common.frame import Row, row_of
-from quorum.agents.common.money import CONTEXT
-from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import NO_LONGER_FITS
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus import voting
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import adoption, authors, exits, following, levels, progress
@@ -35,10 +29,16 @@ from quorum.agents.memory import lessons
 from quorum.agents.orders import requests
 from quorum.agents.orders.protection import reconcile_protection
 from quorum.agents.orders.reconciliation import leave_auctions, reconcile_entries, reconcile_exits
+from quorum.agents.policy.rejections import NO_LONGER_FITS
 from quorum.agents.record import record, record_stages, record_votes
 from quorum.agents.risk import decisions, entries, permits, reviews, routing
 from quorum.agents.rollout import rounds
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Missing
+from quorum.ledger.money import CONTEXT
+from quorum.ledger.position import sign
+from quorum.market.bars import BAR_POLL_NS, Candle
+from quorum.market.frame import Row, row_of
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import (

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from quorum.agents.common.actions import DELISTED
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.rejections import DAY_IS_ENDING, NO_MEMBER
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.policy.rejections import DAY_IS_ENDING, NO_MEMBER
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Constraint
+from quorum.ledger.corporate_actions import DELISTED
+from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 EXPIRING, NOT_CURRENT = "the contract is about to expire", "not the current contract"

@@ -29,7 +29,7 @@ from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import PARTITIONS, PROGRESS
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.pinned import pinned
 
 READY_S = 2.0

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import BAR, TRADE, WIDTH, Frame
+from quorum.market.frame import BAR, TRADE, WIDTH, Frame
 from quorum.replay.backtest import Data, backtest
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book

@@ -19,10 +19,10 @@ from msgspec.structs import replace
 from benchmarks.live import namespace
 from deploy.kafka.broker import Broker
 from quorum.schemas.base import Event
-from quorum.streams.executor.driver import Driver
-from quorum.streams.executor.topics import FencedLog
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.executor.driver import Driver
+from quorum.streams.workers.executor.topics import FencedLog
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.support.executor.world import Clock, World, market_of

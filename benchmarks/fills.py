@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from benchmarks.driftless import NAME, Profit, Tally
-from quorum.agents.common.frame import BAR, TRADE, WIDTH, Floats, Frame, Ints
+from quorum.market.frame import BAR, TRADE, WIDTH, Floats, Frame, Ints
 from quorum.replay.backtest import Data, backtest
 from quorum.replay.exchange.costs import usual_overrun_pct
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event

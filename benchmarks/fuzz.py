@@ -18,8 +18,8 @@ from tempfile import mkdtemp
 
 from deploy.kafka.broker import Broker
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.integration.fuzzing import Fuzzing
 
 ANY_TIMESTAMP = {"log.message.timestamp.after.max.ms": str(2**63 - 1), "broker.session.timeout.ms": "300000"}

@@ -20,9 +20,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from benchmarks import attacks
-from quorum.agents.common.frame import Frame
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.connectors.files.calendars import with_calendars
+from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

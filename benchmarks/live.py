@@ -31,9 +31,9 @@ from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.reading import read_journal
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.reading import read_journal
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 
 ROOT = Path(__file__).parents[1]
 PATIENCE_S = 240.0

@@ -14,9 +14,9 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from benchmarks.live_load import LOAD
 from quorum.schemas.topics import PARTITIONS
-from quorum.streams.journal.writer import PRODUCERS
-from quorum.streams.kafka.settings import kafka_from, partition_of
-from quorum.streams.kafka.transactions import open_transactions
+from quorum.streams.transports.kafka.settings import kafka_from, partition_of
+from quorum.streams.transports.kafka.transactions import open_transactions
+from quorum.streams.workers.sequencer.writer import PRODUCERS
 
 SOURCES = {"journal": ("ticks", "bars"), "orders": ("journal",)}
 

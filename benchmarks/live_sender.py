@@ -13,7 +13,7 @@ from confluent_kafka import Producer
 
 from benchmarks.live_load import FLIP_HZ, FLIPS, LOAD, WARM_FLIPS, flip, tick
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.kafka.settings import kafka_from
+from quorum.streams.transports.kafka.settings import kafka_from
 
 MAX_UNSENT = 50_000
 """Maximum number of unsent events; above it the sender waits, because the machine is saturated."""

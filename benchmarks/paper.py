@@ -45,10 +45,10 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import JOURNAL, ORDERS
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.worker import Worker
-from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.ops.export import export
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.worker import Worker
+from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.pinned import pinned
@@ -65,7 +65,7 @@ PRELOADED = (
     "cli.live.optional_parts",
     "cli.live.paper_dashboard",
     "api.embedded_server",
-    "streams.hosting.embedded",
+    "streams.supervisor.hosting.embedded",
     "connectors.lazy_ccxt",
 )
 MAX_GROWTH, MAX_RESTART_S, MAX_P99_MS = 1.05, 5, 10

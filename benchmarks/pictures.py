@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum import indicators as ta
-from quorum.agents.common.frame import Floats
-from quorum.agents.series.define import Series
+from quorum.market.frame import Floats
+from quorum.series.define import Series
 from quorum.strategies.indicator_columns import IndicatorColumns
 
 FOLDER = Path(__file__).parents[1] / "docs/img/indicators"

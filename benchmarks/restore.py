@@ -26,10 +26,10 @@ from quorum.schemas.events.execution import OrderAccepted
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack
-from quorum.streams.lake.restore import CREATE_TIME, record_of, restore
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.workers.lake.restore import CREATE_TIME, record_of, restore
 
 BOOK, INSTRUMENT = "bench", "BTC/USDT@binance"
 PARTITION = partition_of(BOOK)

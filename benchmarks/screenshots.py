@@ -21,8 +21,8 @@ from deploy.kafka.broker import Broker
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import make_book
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn

@@ -31,7 +31,7 @@ from typing import Any, cast
 
 from quorum.connectors.venues.protocol import PATIENCE_S
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.executor.driver import IDLE_S, Driver
+from quorum.streams.workers.executor.driver import IDLE_S, Driver
 from quorum.testkit.venue.faults import Call, Fault
 from tests.support.connectors.venues.rig import Rig
 from tests.support.connectors.venues.rigs import RIGS

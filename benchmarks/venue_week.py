@@ -34,7 +34,7 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Market
 from quorum.strategies.host.host import Host
-from quorum.streams.executor.driver import Driver
+from quorum.streams.workers.executor.driver import Driver
 from quorum.testkit.venue.faults import FAULTS, ONLY_ON, Fault
 from quorum.testkit.venue.server import Dialect, serve
 from quorum.testkit.venue.simulation import Simulation

@@ -34,9 +34,9 @@ from benchmarks.paper import NAME, WEEK_CLOCK, Client, memory_mb, wait_for, writ
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.topics import JOURNAL, ORDERS
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.worker import Worker
-from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.worker import Worker
+from quorum.streams.workers.sequencer.clock import SteadyClock
 
 COINS = [f"C{number}/USDT@bench" for number in range(16)]
 BAR_S, MONTH_NS, START = 900, 30 * NS_PER_DAY, 20_089 * NS_PER_DAY
@@ -88,7 +88,7 @@ def be_paper(books: Path, now: int, feed: Feed | None, *arguments: str) -> None:
     for interval in ("embedded.host.SNAPSHOT_EVERY_NS", "strategy.worker.SAVE_EVERY_NS"):
         patch(f"quorum.streams.{interval}", NS_PER_DAY // 4).start()
     with suppress(AttributeError):  # earlier commits have none
-        patch("quorum.streams.embedded.archiver.LOOK_S", 0.5).start()  # its ten seconds would be a week here
+        patch("quorum.streams.transports.embedded.archiver.LOOK_S", 0.5).start()  # its ten seconds would be a week here
     paper.paper(books.parent / "output", *arguments)
 
 
@@ -163,7 +163,7 @@ def months(folder: Path, count: int) -> bool:
 
 def week(folder: Path, days: float) -> None:
     """Play a part of the week, archive it at once, and print what an entry takes with all that follows from it."""
-    from quorum.streams.embedded import archiver  # noqa: PLC0415 - earlier commits have none
+    from quorum.streams.transports.embedded import archiver  # noqa: PLC0415 - earlier commits have none
 
     log = EmbeddedLog(folder / "books" / NAME)
     store, end = log.store, START + int(days * NS_PER_DAY)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
-from quorum.agents.common.money import CENT
+from quorum.ledger.money import CENT
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.replay.synthetic.market import daily_bars, joined
 from quorum.storage.book.fitting import Fitted

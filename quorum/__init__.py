@@ -6,11 +6,9 @@ Each public name is imported when it is first used, so `import quorum` loads nei
 TYPE_CHECKING = False  # not from typing: until `quorum.runtime.import_path` has run, a module may be a stranger's file
 
 _MODULES = {
-    **dict.fromkeys(
-        "FLAT LONG REMOVE SHORT Bar Position Want formula indicator rule".split(), "quorum.agents.series.define"
-    ),
-    **dict.fromkeys("Account Cap Entry Halt breaker risk_check".split(), "quorum.agents.series.checks"),
-    **dict.fromkeys("Day portfolio".split(), "quorum.agents.series.portfolio"),
+    **dict.fromkeys("FLAT LONG REMOVE SHORT Bar Position Want formula indicator rule".split(), "quorum.series.define"),
+    **dict.fromkeys("Account Cap Entry Halt breaker risk_check".split(), "quorum.series.checks"),
+    **dict.fromkeys("Day portfolio".split(), "quorum.series.portfolio"),
     "CaveatWarning": "quorum.research.backtest",
     "Comparison": "quorum.research.comparison",
     "Run": "quorum.research.run",
@@ -28,24 +26,6 @@ _MODULES = {
 """Public name to the module that defines it. The imports below repeat this for editors and type checkers."""
 
 if TYPE_CHECKING:
-    from quorum.agents.series.checks import Account as Account
-    from quorum.agents.series.checks import Cap as Cap
-    from quorum.agents.series.checks import Entry as Entry
-    from quorum.agents.series.checks import Halt as Halt
-    from quorum.agents.series.checks import breaker as breaker
-    from quorum.agents.series.checks import risk_check as risk_check
-    from quorum.agents.series.define import FLAT as FLAT
-    from quorum.agents.series.define import LONG as LONG
-    from quorum.agents.series.define import REMOVE as REMOVE
-    from quorum.agents.series.define import SHORT as SHORT
-    from quorum.agents.series.define import Bar as Bar
-    from quorum.agents.series.define import Position as Position
-    from quorum.agents.series.define import Want as Want
-    from quorum.agents.series.define import formula as formula
-    from quorum.agents.series.define import indicator as indicator
-    from quorum.agents.series.define import rule as rule
-    from quorum.agents.series.portfolio import Day as Day
-    from quorum.agents.series.portfolio import portfolio as portfolio
     from quorum.research.backtest import CaveatWarning as CaveatWarning
     from quorum.research.backtest import replay as replay
     from quorum.research.backtest import sweep as sweep
@@ -57,6 +37,24 @@ if TYPE_CHECKING:
     from quorum.research.run import Run as Run
     from quorum.research.table import Table as Table
     from quorum.schemas.errors import QuorumError as QuorumError
+    from quorum.series.checks import Account as Account
+    from quorum.series.checks import Cap as Cap
+    from quorum.series.checks import Entry as Entry
+    from quorum.series.checks import Halt as Halt
+    from quorum.series.checks import breaker as breaker
+    from quorum.series.checks import risk_check as risk_check
+    from quorum.series.define import FLAT as FLAT
+    from quorum.series.define import LONG as LONG
+    from quorum.series.define import REMOVE as REMOVE
+    from quorum.series.define import SHORT as SHORT
+    from quorum.series.define import Bar as Bar
+    from quorum.series.define import Position as Position
+    from quorum.series.define import Want as Want
+    from quorum.series.define import formula as formula
+    from quorum.series.define import indicator as indicator
+    from quorum.series.define import rule as rule
+    from quorum.series.portfolio import Day as Day
+    from quorum.series.portfolio import portfolio as portfolio
     from quorum.strategies.columns.definition import columns as columns
     from quorum.strategies.host.history import history as history
 else:

@@ -10,12 +10,11 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk
-from quorum.agents.series.quoted import QUOTED
 from quorum.agents.settings import started
 from quorum.archive.reader.archive import Archive, archived_inputs
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
@@ -27,6 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.series.quoted import QUOTED
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.host import Host

@@ -17,15 +17,15 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.accounts import next_mark_at
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import BAR, QUOTE, Frame
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_ticks
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import see, step, stopped
 from quorum.archive.reader.event_reader import RANKS
+from quorum.market.bars import Candle
+from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.exchange.matching import opening_ns
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Holding
+from quorum.market.bars import Candle
+from quorum.market.frame import Frame
 from quorum.replay.exchange.watch import Watch
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied

@@ -15,10 +15,10 @@ from pathlib import Path
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, Frame
-from quorum.agents.common.position import sign
 from quorum.archive.reader.archive import open_archive
 from quorum.display.formats import moment
+from quorum.ledger.position import sign
+from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import AnalystSettings, Book, ConsensusSettings

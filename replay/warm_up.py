@@ -15,19 +15,18 @@ from typing import cast
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import clocks
-from quorum.agents.common.frame import Floats
 from quorum.agents.consensus import chart
 from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
 from quorum.agents.ingestion.texts import vet
-from quorum.agents.series.warmup import SETTLED
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.archive.reader.corporate_actions import confirmed
 from quorum.archive.reader.files import Place
+from quorum.market.bars import Candle
+from quorum.market.calendar import clocks
+from quorum.market.frame import Floats
 from quorum.replay.ports import Strategy
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -35,6 +34,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.series.warmup import SETTLED
 from quorum.storage.replay_inputs import WarmUp
 from quorum.storage.warm_up_events import less_dividends, tables_of
 from quorum.strategies.host.host import Host

@@ -20,13 +20,13 @@ from pathlib import Path
 
 import faust
 
-from quorum.streams.desk.agent import DeskAgent
-from quorum.streams.kafka.faust.application import Handler, attach, input_of, make_app, save_on_shutdown
-from quorum.streams.kafka.faust.fetching import Fetched
-from quorum.streams.kafka.faust.journal import JournalHandler
-from quorum.streams.kafka.settings import Kafka, kafka_from
-from quorum.streams.processing.workers import WindowHandler
-from quorum.streams.strategy.agent import StrategyAgent
+from quorum.streams.transports.kafka.faust.application import Handler, attach, input_of, make_app, save_on_shutdown
+from quorum.streams.transports.kafka.faust.fetching import Fetched
+from quorum.streams.transports.kafka.faust.journal import JournalHandler
+from quorum.streams.transports.kafka.settings import Kafka, kafka_from
+from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.feeds.workers import WindowHandler
+from quorum.streams.workers.strategy.agent import StrategyAgent
 
 
 def create_app(  # noqa: C901 - one paragraph for each agent

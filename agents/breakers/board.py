@@ -9,11 +9,11 @@ from math import inf
 
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions
 from quorum.agents.goals.progress import size_again
 from quorum.agents.orders.requests import cancel_entries
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Constraint
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import EFFECTS, measured

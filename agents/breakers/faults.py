@@ -6,11 +6,11 @@ The checks return a description of the problem, or an empty string if there is n
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.common.frame import BAR
-from quorum.agents.common.money import ZERO
-from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Order
+from quorum.ledger.money import ZERO
+from quorum.ledger.order_states import SIGN
+from quorum.market.frame import BAR
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import DECLINED, EXTERNAL, NO_POWER, Booking, FundingPaid, OrderFilled, forced_by
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged

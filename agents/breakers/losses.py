@@ -10,9 +10,9 @@ from math import inf
 
 from quorum.agents.breakers.board import is_open, trip
 from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
-from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
+from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled

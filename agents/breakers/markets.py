@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from quorum.agents.breakers import board
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
-from quorum.agents.common.frame import BAR, QUOTE, Row
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.timetable import EXPIRING, NOT_CURRENT, is_gone
+from quorum.market.frame import BAR, QUOTE, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 

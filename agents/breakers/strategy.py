@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.common.bars import LATE_BARS
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import AwaitedBars
+from quorum.market.bars import LATE_BARS
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.targets import HaltRequested, StrategyFailed

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import Any
 
 from quorum.agents.commands import halts, manual_trades, positions
-from quorum.agents.common.bars import Candle
 from quorum.agents.consensus import chart, questions
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.memory import lessons
+from quorum.market.bars import Candle
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import (
     AnalysisRequested,

@@ -6,10 +6,10 @@ import msgspec
 
 from quorum.agents.breakers import board, losses, markets
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
-from quorum.agents.common.changes import limits_with
 from quorum.agents.desk import Desk
 from quorum.agents.goals import authors, progress
 from quorum.agents.orders import requests
+from quorum.agents.policy.setting_changes import limits_with
 from quorum.agents.risk import permits, reviews
 from quorum.agents.state.trading import Constraint
 from quorum.schemas.events.control import (

@@ -12,12 +12,6 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.commands.positions import not_traded
-from quorum.agents.common.authority import TOO_OLD, is_old
-from quorum.agents.common.levels import FARTHEST
-from quorum.agents.common.money import ZERO, exact, plain
-from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import Denial
-from quorum.agents.common.sizing import SIDE_OF, fill_timeout_s
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, authors, progress, styles
 from quorum.agents.goals.adoption import adopt
@@ -25,9 +19,15 @@ from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.orders.reconciliation import missing_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
+from quorum.agents.policy.authority import TOO_OLD, is_old
+from quorum.agents.policy.rejections import Denial
+from quorum.agents.policy.sizing import SIDE_OF, fill_timeout_s
+from quorum.agents.policy.suggested_levels import FARTHEST
 from quorum.agents.risk import decisions, permits
 from quorum.agents.risk.entries import try_out
 from quorum.agents.state.trading import Goal, Missing, Permit, SizedLeg, Statement, Terms
+from quorum.ledger.money import ZERO, exact, plain
+from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRequested, TradeWithdrawn
 from quorum.schemas.events.parts import SIDES

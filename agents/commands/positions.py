@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.authority import TOO_OLD, is_old
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import authors, progress
 from quorum.agents.orders.requests import cancel_entries
+from quorum.agents.policy.authority import TOO_OLD, is_old
 from quorum.agents.state.trading import Ending
 from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
 from quorum.schemas.events.execution import ReleaseRequested

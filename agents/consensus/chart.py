@@ -7,19 +7,19 @@ from collections.abc import Iterable, Mapping, Sequence
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.agents.consensus.figures import FIGURES, reach_ns
 from quorum.agents.consensus.slots import sources_of
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
-from quorum.agents.series.quoted import QUOTED, of_quote
 from quorum.agents.state.voting import Candles
+from quorum.market.bars import Candle
+from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.series.quoted import QUOTED, of_quote
 
 RETURN_BARS = (1, 5, 20)
 """The spans over which an instrument is compared with its market."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.common.frame import BAR, Row
 from quorum.agents.state.voting import Predictions
+from quorum.market.frame import BAR, Row
 
 
 def follow_row(predictions: Predictions, row: Row, last: float) -> None:

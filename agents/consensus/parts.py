@@ -9,8 +9,6 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import row_id
-from quorum.agents.common.position import sign
 from quorum.agents.consensus.chart import Chart, candles_of, latest
 from quorum.agents.consensus.figures import year_before
 from quorum.agents.consensus.market import returns_of
@@ -19,7 +17,8 @@ from quorum.agents.consensus.stories import stories_of
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.text_window import tone
 from quorum.agents.memory.recall import with_similar_trades
-from quorum.agents.series import bars as b
+from quorum.ledger.position import sign
+from quorum.market.frame import row_id
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import Reading
@@ -28,6 +27,7 @@ from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, Verd
 from quorum.schemas.fields import as_name
 from quorum.schemas.prompts import mask_factors
 from quorum.schemas.zones import DAY_S
+from quorum.series import bars as b
 
 VOTES_SHOWN = 8
 """Number of a model's earlier votes on an instrument that it sees."""

@@ -12,8 +12,6 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import BAR_POLL_NS, grace_ns
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.documents import search
 from quorum.agents.consensus.parts import parts_of
@@ -24,7 +22,9 @@ from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
 from quorum.agents.ingestion.text_window import concerned, mark_read
 from quorum.agents.memory.recall import is_unfamiliar
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.voting import Schedule
+from quorum.market.bars import BAR_POLL_NS, grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode_lines

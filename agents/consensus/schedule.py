@@ -6,7 +6,7 @@ before the next open: it knows the night's news, and its orders still get that o
 
 from __future__ import annotations
 
-from quorum.agents.common.calendar import Calendar
+from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 

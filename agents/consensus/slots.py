@@ -11,17 +11,17 @@ from functools import lru_cache
 from math import isfinite
 from typing import NamedTuple
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.common.periods import MONTH_S, WEEK_S
-from quorum.agents.series.columns import column_of
-from quorum.agents.series.define import Constants, Series, seconds_of
-from quorum.agents.series.graph import Graph, place_of
-from quorum.agents.series.streaming import Indicators
-from quorum.agents.series.warmup import SETTLED, bars_until_warm
+from quorum.market.frame import Floats
+from quorum.market.periods import MONTH_S, WEEK_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.schemas.prompts import CANDLES, LONGER, Slot
 from quorum.schemas.zones import DAY_S
+from quorum.series.columns import column_of
+from quorum.series.define import Constants, Series, seconds_of
+from quorum.series.graph import Graph, place_of
+from quorum.series.streaming import Indicators
+from quorum.series.warmup import SETTLED, bars_until_warm
 
 FEWEST_CANDLES, MOST_CANDLES = 200, 2_000
 """Bounds of the number of candles from which an indicator is computed."""
@@ -76,7 +76,7 @@ def _fits(every_s: int, bar_s: int) -> bool:
 
 
 def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
-    from quorum.agents.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
+    from quorum.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
     series, index = series_of(text), None
     while series.definition in ("every", "of"):

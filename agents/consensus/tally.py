@@ -16,14 +16,14 @@ from itertools import takewhile
 from math import fsum
 from typing import Literal
 
-from quorum.agents.common.accuracy import EQUAL, WHOLE, weights_of
-from quorum.agents.common.actions import with_levels
-from quorum.agents.common.levels import plausible
 from quorum.agents.consensus.weights import agreed, feasible
 from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import expected_weights
+from quorum.agents.policy.suggested_levels import plausible
 from quorum.agents.rollout.stages import panel_of
+from quorum.agents.state.accuracy import EQUAL, WHOLE, weights_of
 from quorum.agents.state.voting import OpenQuestion, next_deadline, takes_side, voting_setup
+from quorum.ledger.corporate_actions import with_levels
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, Vote

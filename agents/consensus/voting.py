@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import Row
 from quorum.agents.consensus import (
     chart,
     documents,
@@ -21,6 +19,8 @@ from quorum.agents.consensus.tally import Result
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.rollout import rounds
 from quorum.agents.state.voting import Voting
+from quorum.market.bars import Candle
+from quorum.market.frame import Row
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from math import fsum
 
-from quorum.agents.common.position import without_increase
+from quorum.ledger.position import without_increase
 
 Weights = Mapping[str, float]
 _ALL = 1.0 + 1e-12

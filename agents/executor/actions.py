@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
-from quorum.agents.common.money import plain
 from quorum.agents.executor.log import end, report, signal, write
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import RECONCILE_NS, WATCH_NS, Difference, InstrumentState, Placed, Sighting, State
 from quorum.agents.executor.tasks import Rank, Task
+from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
+from quorum.ledger.money import plain
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.placements import OtherHoldingChanged

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.executor.log import end, report
 from quorum.agents.executor.state import SEND_WITHIN_NS, Difference, InstrumentState, Order, Placed, State
 from quorum.agents.executor.tasks import Rank, Task
+from quorum.ledger.order_states import PROTECTIVE, SIGN
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import OrderExpired
 

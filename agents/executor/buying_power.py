@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import UNLIMITED
 from quorum.agents.executor.state import POLL_NS, State
+from quorum.ledger.money import UNLIMITED
 from quorum.schemas.events.execution import Side
 
 SHORT_RESERVE = Decimal("1.03")

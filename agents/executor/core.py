@@ -18,7 +18,6 @@ from decimal import localcontext
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.agents.executor import (
     actions,
     auctions,
@@ -51,6 +50,7 @@ from quorum.agents.executor.state import (
     sealed,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account

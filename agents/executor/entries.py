@@ -9,9 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.common.money import UNLIMITED, ZERO, floor_to_step, plain, to_cent, to_tick, total
-from quorum.agents.common.order import PROTECTIVE, SIGN
-from quorum.agents.common.triggers import has_reached, level_of
 from quorum.agents.executor import auctions, buying_power
 from quorum.agents.executor.log import accept, end
 from quorum.agents.executor.messages import Find, ReadHoldings, ReadOrders, ReadQuote
@@ -29,6 +26,9 @@ from quorum.agents.executor.state import (
     State,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.ledger.money import UNLIMITED, ZERO, floor_to_step, plain, to_cent, to_tick, total
+from quorum.ledger.order_states import PROTECTIVE, SIGN
+from quorum.ledger.triggers import has_reached, level_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import (
     DECLINED,

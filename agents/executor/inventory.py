@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.money import plain
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, WATCH_NS, Inventory, State
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import plain
 from quorum.schemas.venue import OrderReport
 
 

@@ -10,10 +10,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import book_action, new_level, new_lots, restated
-from quorum.agents.common.money import UNLIMITED, ZERO, plain, total
-from quorum.agents.common.order import PROTECTIVE, SIGN
-from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import (
@@ -27,6 +23,10 @@ from quorum.agents.executor.state import (
     State,
 )
 from quorum.agents.executor.tasks import Draft
+from quorum.ledger.corporate_actions import book_action, new_level, new_lots, restated
+from quorum.ledger.money import UNLIMITED, ZERO, plain, total
+from quorum.ledger.order_states import PROTECTIVE, SIGN
+from quorum.ledger.position import Position, change_position
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (

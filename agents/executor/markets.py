@@ -9,12 +9,12 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import FINEST_TICK, plain, total
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import FILTERS_NS, RECONCILE_NS, Difference, InstrumentState, State
 from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import FINEST_TICK, plain, total
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted

@@ -17,10 +17,6 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
-from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.common.triggers import level_of
 from quorum.agents.executor import auctions
 from quorum.agents.executor.log import accept, end, report, write
 from quorum.agents.executor.messages import Place, ReadHoldings, ReadQuote, ReadTrades
@@ -40,6 +36,10 @@ from quorum.agents.executor.state import (
     State,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
+from quorum.ledger.order_states import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
+from quorum.ledger.triggers import level_of
 from quorum.schemas.base import NS_PER_S, derived_id
 from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, Side
 from quorum.schemas.venue import OrderReport

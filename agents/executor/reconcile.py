@@ -14,7 +14,6 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import UNLIMITED, ZERO, floor_to_step, plain, total
 from quorum.agents.executor import inventory, share_count
 from quorum.agents.executor.log import margined_cost, report, signal, write
 from quorum.agents.executor.markets import trouble
@@ -44,6 +43,7 @@ from quorum.agents.executor.state import (
     State,
     covered,
 )
+from quorum.ledger.money import UNLIMITED, ZERO, floor_to_step, plain, total
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
 from quorum.schemas.venue import Holdings, OrderReport, Placement

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.common.money import plain
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import auctions
 from quorum.agents.executor.log import accept, end, report, signal
 from quorum.agents.executor.messages import Amend, Cancel, Find, Place
@@ -28,6 +26,8 @@ from quorum.agents.executor.state import (
     State,
     sealed,
 )
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import plain
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, plain
 from quorum.agents.executor.inventory import terms_of
 from quorum.agents.executor.log import end
 from quorum.agents.executor.messages import ReadHoldings, ReadTrades
 from quorum.agents.executor.state import MAX_FAILURES, Backoff, Difference, InstrumentState, State, covered
 from quorum.agents.executor.tasks import Rank, Task
+from quorum.ledger.money import ZERO, plain
 from quorum.schemas.events.execution import OrderRejected
 
 HALTED = "the instrument is halted, because its shares have changed without a trade"

@@ -11,11 +11,11 @@ from typing import Literal
 
 from msgspec import Struct, field
 
-from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.money import UNLIMITED, ZERO, total
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.common.triggers import has_reached
 from quorum.agents.executor.messages import Command, instrument_of
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import UNLIMITED, ZERO, total
+from quorum.ledger.triggers import has_reached
+from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.events.actions import ActionApplied

@@ -11,9 +11,6 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
-from quorum.agents.common.order import SIGN
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.actions import awaits_split
 from quorum.agents.executor.log import accept, report, signal, start, write
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
@@ -29,6 +26,9 @@ from quorum.agents.executor.state import (
     sealed,
 )
 from quorum.agents.executor.tasks import Draft
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import COST_STEP, ZERO, plain, quantize, total
+from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.execution import EXTERNAL, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.placements import OtherHoldingChanged

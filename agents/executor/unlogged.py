@@ -20,9 +20,6 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import to_tick
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.common.triggers import level_of
 from quorum.agents.executor import entries, log, protection, reports, trades
 from quorum.agents.executor.messages import Command, Find, Place, ReadOrders, ReadTrades
 from quorum.agents.executor.state import (
@@ -38,6 +35,9 @@ from quorum.agents.executor.state import (
     series_of,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import to_tick
+from quorum.ledger.triggers import level_of
 from quorum.schemas.venue import OrderReport, Placement
 
 # Without the log

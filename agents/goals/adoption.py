@@ -10,11 +10,11 @@ from operator import attrgetter
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.common.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import missed
 from quorum.agents.goals.sizer import is_too_small, kept, present_size, size_entries, whole_lots
 from quorum.agents.state.trading import Author, Goal, Reason, SizedLeg, Statement
+from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.schemas.events.targets import Leg, Levels, Target
 from quorum.schemas.fields import MIN_PRICE
 

@@ -10,11 +10,11 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import grace_ns
-from quorum.agents.common.periods import always_open
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.adoption import with_levels_of
 from quorum.agents.state.trading import Statement, Timing
+from quorum.market.bars import grace_ns
+from quorum.market.periods import always_open
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import LAST_CALL_NS, Auction, OrderRequested
 

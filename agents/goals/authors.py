@@ -10,20 +10,20 @@ from math import inf
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import LATE_BARS
-from quorum.agents.common.money import ZERO, exact
-from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import MAX_LAG_NS
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, missed, votes
 from quorum.agents.goals.adoption import adopt, contradiction, is_exit, with_levels_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept, largest_size
+from quorum.agents.policy.rejections import MAX_LAG_NS
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Statement
 from quorum.agents.state.voting import is_voided
 from quorum.agents.timetable import NOT_CURRENT
+from quorum.ledger.money import ZERO, exact
+from quorum.ledger.position import sign
+from quorum.market.bars import LATE_BARS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
 from quorum.schemas.events.parts import SIDES

@@ -13,15 +13,15 @@ from importlib import import_module
 from math import inf, nan, nextafter
 from typing import get_args
 
-from quorum.agents.common.money import ZERO, exact, plain
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import following
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.moves import ANY_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.agents.goals.progress import give_up
 from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Managed, Trade
+from quorum.ledger.money import ZERO, exact, plain
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.execution import ExitKind
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from decimal import Decimal
 from math import inf
 
-from quorum.agents.common.frame import BAR
-from quorum.agents.common.money import exact, plain, to_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Trade
+from quorum.ledger.money import exact, plain, to_tick
+from quorum.market.frame import BAR
 from quorum.schemas.events.execution import Trail
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from decimal import Decimal
 from operator import attrgetter
 
-from quorum.agents.common.levels import MIN_DISTANCE, on_side
-from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
-from quorum.agents.common.rejections import STOP_WAITS
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import following
 from quorum.agents.goals.votes import backing
+from quorum.agents.policy.rejections import STOP_WAITS
+from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
 from quorum.agents.state.trading import SizedLeg, Trade, Trigger
+from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
 from quorum.schemas.events.targets import Levels
 
 TICK_TRAIL_STEP = Decimal("0.05")

@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.common.calendar import Clock
-from quorum.agents.common.money import ZERO, exact, level_on_tick, to_tick
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import ExitMemory, Managed
+from quorum.ledger.money import ZERO, exact, level_on_tick, to_tick
+from quorum.market.calendar import Clock
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.exits import EXITS, ExitSettings

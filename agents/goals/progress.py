@@ -9,16 +9,16 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.levels import on_side
-from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, missed, styles
 from quorum.agents.goals.adoption import size_trims, state_levels
 from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.policy.suggested_levels import on_side
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Ending, Lot, Managed, Order, SizedLeg, Terms, Trade, Why
+from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import CUT_SHORT, DECLINED, PASSED, OrderFilled
 from quorum.schemas.events.targets import Levels

@@ -7,12 +7,12 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import new_level, new_lots, per_new_share, with_levels
-from quorum.agents.common.money import exact, level_on_tick, plain, to_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.adoption import size_trims
 from quorum.agents.goals.sizer import kept, whole_lots
 from quorum.agents.state.trading import Goal, Managed, SizedLeg, Trigger
+from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
+from quorum.ledger.money import exact, level_on_tick, plain, to_tick
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.targets import Levels, Target
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from math import inf
 
 from quorum.agents import timetable
-from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import restating
 from quorum.agents.goals.progress import give_up
 from quorum.agents.state.trading import Trade
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN
 
 

@@ -13,15 +13,15 @@ from math import sqrt
 
 from msgspec.structs import replace
 
-from quorum.agents.common.levels import MIN_DISTANCE
-from quorum.agents.common.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
-from quorum.agents.common.rejections import Denial
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.levels import protection_of, set_own_levels
 from quorum.agents.goals.votes import backing, conviction
+from quorum.agents.policy.rejections import Denial
+from quorum.agents.policy.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
+from quorum.agents.policy.suggested_levels import MIN_DISTANCE
 from quorum.agents.state.memory import Totals
 from quorum.agents.state.trading import SizedLeg, Trigger
+from quorum.ledger.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Clamp

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import exact, level_on_tick, moved_by_bps
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import SizedLeg
+from quorum.ledger.money import exact, level_on_tick, moved_by_bps
 
 LIFETIME_BARS = 5
 """How long the order rests if the book does not say."""

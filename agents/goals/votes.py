@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from itertools import chain
 
-from quorum.agents.common.bars import grace_ns
-from quorum.agents.common.money import ZERO, exact
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Reason
 from quorum.agents.state.voting import OpenQuestion
+from quorum.ledger.money import ZERO, exact
+from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.parts import SIDES

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.prices import record_row
-from quorum.agents.series.bars import ROW
+from quorum.market.frame import Floats, Frame
 from quorum.schemas.book.book import Book
+from quorum.series.bars import ROW
 
 
 class BarTable:

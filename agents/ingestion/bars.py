@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from quorum.agents.common import periods
-from quorum.agents.common.bars import LATE_BAR_S, Candle
-from quorum.agents.common.calendar import Calendar
 from quorum.agents.state.trading import Market
+from quorum.market import periods
+from quorum.market.bars import LATE_BAR_S, Candle
+from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 

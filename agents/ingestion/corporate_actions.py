@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.money import COST_STEP, ZERO, exact, floor_to_step, plain
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.indicators import scale
+from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.actions import DELISTINGS, ActionApplied, ActionTaken
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.money import ZERO, exact
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.series.define import Bar
+from quorum.agents.policy.sizing import LEAST_MOVE_TICKS
 from quorum.agents.state.trading import Market
+from quorum.ledger.money import ZERO, exact
+from quorum.market.bars import Candle
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.fields import Regime
+from quorum.series.define import Bar
 
 ANCHOR_BARS = 30
 """Window, in bars, of the price move that tells a trend."""

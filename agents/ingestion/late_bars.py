@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.common.bars import grace_ns
-from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk, Holding
+from quorum.market.bars import grace_ns
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_S
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Row
-from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES, add_part, date_of
 from quorum.agents.ingestion.indicators import count_bar
+from quorum.agents.policy.rejections import MAX_LAG_NS
+from quorum.market.bars import Candle
+from quorum.market.frame import BAR, QUOTE, TRADE, Row
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Collection
 from math import fsum
 
-from quorum.agents.common.calendar import Clock
 from quorum.agents.desk import Desk
 from quorum.agents.state.texts import Bookmark, ComparedText, SeenText, Tone
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.gist import differ, gist_of
 from quorum.agents.text.similarity import similar
+from quorum.market.calendar import Clock
 from quorum.schemas.base import MARKET, NS_PER_MIN, Event, by_text_key
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.texts import NewsPublished

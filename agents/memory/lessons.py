@@ -5,12 +5,12 @@ A lesson can only refuse the strategy's entries. It always expires, because bloc
 
 from __future__ import annotations
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.recall import history_of
 from quorum.agents.memory.search import Case, search
 from quorum.agents.state.memory import Lesson
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import name_of

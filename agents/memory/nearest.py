@@ -8,7 +8,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.common.frame import Ints
+from quorum.market.frame import Ints
 
 
 def nearest(columns: NDArray[np.int8], lo: int, hi: int, query: NDArray[np.int8], most: int, within: int) -> Ints:

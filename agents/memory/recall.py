@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import weekday_of
-from quorum.agents.common.rejections import Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.votes import vote_on
 from quorum.agents.ingestion.indicators import regime_of
@@ -15,6 +13,8 @@ from quorum.agents.memory.history import History
 from quorum.agents.memory.search import matches
 from quorum.agents.memory.similar import similar, win_rate
 from quorum.agents.memory.situation import patterns_of, vector_of
+from quorum.agents.policy.rejections import Denial
+from quorum.market.calendar import weekday_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.lessons import RagSettings, name_of
 from quorum.schemas.events.decisions import Checked

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, plain
-from quorum.agents.common.order import SIGN
-from quorum.agents.common.rates import converted
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.memory import lessons
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
 from quorum.agents.memory.similar import win_rate
 from quorum.agents.state.memory import Opening
+from quorum.ledger.money import ZERO, plain
+from quorum.ledger.order_states import SIGN
+from quorum.ledger.rates import converted
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 

@@ -6,11 +6,11 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import new_level, new_lots
-from quorum.agents.common.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.restating import split_trigger
 from quorum.agents.state.trading import Backoff, Lot, Order, Refused, Trigger
+from quorum.ledger.corporate_actions import new_level, new_lots
+from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import NO_CASH, OrderFilled

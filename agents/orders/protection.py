@@ -6,13 +6,13 @@ without its stop.
 
 from __future__ import annotations
 
-from quorum.agents.common.money import ZERO
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.following import follows_ticks, trails_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.orders.reconciliation import is_backing_off
 from quorum.agents.orders.requests import cancel, place_protection
 from quorum.agents.state.trading import Order, Trigger
+from quorum.ledger.money import ZERO
 from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole
 
 

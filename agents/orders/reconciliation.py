@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO
-from quorum.agents.common.rejections import DAY_IS_ENDING, VETOED
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.levels import protection_of
 from quorum.agents.orders.requests import cancel
+from quorum.agents.policy.rejections import DAY_IS_ENDING, VETOED
 from quorum.agents.state.trading import Missing, Order, Refused, Terms
+from quorum.ledger.money import ZERO
 
 NOT_WANTED = "the strategy no longer wants it"
 CANNOT_WAIT = "the trade no longer waits for the auction"

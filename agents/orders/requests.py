@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.money import distance_on_tick, level_on_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, following
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
+from quorum.ledger.money import distance_on_tick, level_on_tick
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import Auction, CancelRequested, ExitKind, OrderRequested, OrderRole

@@ -10,10 +10,10 @@ from __future__ import annotations
 from decimal import Decimal
 from math import fsum
 
-from quorum.agents.common.money import ZERO, exact
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.sizer import kept
 from quorum.agents.state.trading import Missing
+from quorum.ledger.money import ZERO, exact
 
 FULLY_INVESTED = 1.000001
 """Largest sum of weights that asks for no loan. Weights that are meant to add up to 1 seldom do so exactly."""

@@ -10,14 +10,14 @@ from typing import cast
 from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
-from quorum.agents.common import margin
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
-from quorum.agents.common.rates import MAX_RATE_AGE_NS
-from quorum.agents.common.rejections import Denial, Reason
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.levels import price_of
+from quorum.agents.policy.rejections import Denial, Reason
 from quorum.agents.state.trading import Missing, Terms
+from quorum.ledger import margin
+from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
+from quorum.ledger.rates import MAX_RATE_AGE_NS
+from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.decisions import Checked

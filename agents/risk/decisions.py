@@ -7,17 +7,17 @@ from math import inf
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.common.money import COST_STEP, FINEST_TICK, exact, plain
-from quorum.agents.common.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
-from quorum.agents.common.sizing import before_close, fill_timeout_s
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, styles, votes
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.memory import trades
+from quorum.agents.policy.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
+from quorum.agents.policy.sizing import before_close, fill_timeout_s
 from quorum.agents.risk.checks import collar_price, failures
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Missing, Reason, Terms, Trigger, Wait
 from quorum.agents.timetable import flat_span
+from quorum.ledger.money import COST_STEP, FINEST_TICK, exact, plain
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import ExitKind

@@ -7,8 +7,6 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.common.money import UNLIMITED, ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
-from quorum.agents.common.rejections import WAITING_FOR_EXITS, Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import styles
 from quorum.agents.goals.following import watch_next_close
@@ -16,10 +14,12 @@ from quorum.agents.goals.progress import settle_for
 from quorum.agents.goals.sizer import is_too_small, size_entries
 from quorum.agents.memory import recall
 from quorum.agents.orders.reconciliation import reconcile_entries
+from quorum.agents.policy.rejections import WAITING_FOR_EXITS, Denial
 from quorum.agents.risk import cash, checks, decisions, permits
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of
 from quorum.agents.risk.room import Asks, Cut, Room
 from quorum.agents.state.trading import Missing, Wait
+from quorum.ledger.money import UNLIMITED, ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved
 from quorum.schemas.events.weights import IncreasesProposed
 

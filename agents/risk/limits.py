@@ -11,9 +11,9 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.common.money import ONE, ZERO, exact, figure
-from quorum.agents.common.rates import converted
 from quorum.agents.desk import Desk, Holding
+from quorum.ledger.money import ONE, ZERO, exact, figure
+from quorum.ledger.rates import converted
 
 
 class Exposure(Struct, gc=False):

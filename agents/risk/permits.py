@@ -10,17 +10,17 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
-from quorum.agents.common.money import CENT, COST_STEP, ZERO, exact, floor_to_step, plain, to_cent
-from quorum.agents.common.rejections import VETOED, Denial, Reason
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.goals.sizer import is_too_small, kept
 from quorum.agents.memory import trades
+from quorum.agents.policy.rejections import VETOED, Denial, Reason
 from quorum.agents.risk import decisions
 from quorum.agents.risk.room import Cut
 from quorum.agents.state.trading import LegKey, Missing, Permit, SizedLeg
+from quorum.ledger.money import CENT, COST_STEP, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import Clamp, ConfirmationRequested
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure
-from quorum.agents.common.rejections import RETRY_S, Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
+from quorum.agents.policy.rejections import RETRY_S, Denial
 from quorum.agents.risk.checks import halted, reward_to_risk
 from quorum.agents.risk.limits import Exposure, exposure_of
 from quorum.agents.risk.permits import caps_at_stop
 from quorum.agents.risk.room import ROUNDING, Room, scale_of_weights
 from quorum.agents.state.trading import Trade, Trigger
+from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeRejected
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted

@@ -8,9 +8,9 @@ from math import nextafter
 
 from msgspec import Struct
 
-from quorum.agents.common.money import ONE, ZERO, exact
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of, limits_of
+from quorum.ledger.money import ONE, ZERO, exact
 from quorum.schemas.events.decisions import Clamp
 
 ROUNDING = Decimal("1.000000001")

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO, exact, moved_by_bps, plain
-from quorum.agents.common.rejections import MAX_LAG_NS, Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.restating import move_to_listing
 from quorum.agents.goals.sizer import size_entries
+from quorum.agents.policy.rejections import MAX_LAG_NS, Denial
 from quorum.agents.risk.decisions import reject
 from quorum.agents.risk.entries import try_out
 from quorum.agents.risk.room import Cut
 from quorum.agents.state.trading import Goal, Missing
+from quorum.ledger.money import ZERO, exact, moved_by_bps, plain
 from quorum.schemas.events.decisions import Route
 
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.agents.common.bars import BAR_POLL_NS
-from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due
 from quorum.agents.rollout import stages
@@ -17,6 +15,8 @@ from quorum.agents.rollout.stages import NEXT, incumbent_of, objection_to, reset
 from quorum.agents.state.rollout import Question, Round, Trial
 from quorum.agents.state.track_record import Outcome, TrackRecord, accuracy_of, deterioration, silence
 from quorum.agents.state.voting import FRESH_NS
+from quorum.market.bars import BAR_POLL_NS
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.parts import SIDES

@@ -11,9 +11,9 @@ from hashlib import sha256
 from itertools import takewhile
 from typing import NamedTuple
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.state.rollout import Trial
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.track_record import objection
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import (

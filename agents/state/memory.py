@@ -9,8 +9,8 @@ import msgspec
 import numpy as np
 from msgspec import field
 
-from quorum.agents.common.money import ZERO
-from quorum.agents.common.snapshot import NEVER, Timed
+from quorum.agents.state.snapshot import NEVER, Timed
+from quorum.ledger.money import ZERO
 from quorum.schemas.book.lessons import Conditions
 from quorum.schemas.events.lessons import Ending, LessonProposed
 from quorum.schemas.events.trades import Direction, Situation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.agents.common.snapshot import Timed
+from quorum.agents.state.snapshot import Timed
 from quorum.agents.state.track_record import TrackRecord
 from quorum.schemas.events.rollout import Stage
 

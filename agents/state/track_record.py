@@ -7,10 +7,10 @@ from math import fsum, sqrt
 
 import msgspec
 
-from quorum.agents.common.accuracy import WHOLE
-from quorum.agents.series.exact import log
+from quorum.agents.state.accuracy import WHOLE
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.events.rollout import Performance
+from quorum.series.exact import log
 
 ALPHA = 0.05
 MIXING = 10.0

@@ -12,13 +12,13 @@ from typing import Literal
 
 from msgspec import Struct, field
 
-from quorum.agents.common.authority import Authority
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import Row
-from quorum.agents.common.money import ZERO, add, divide, exact, magnitude, subtract
-from quorum.agents.common.rates import converted
-from quorum.agents.common.seen import SeenFills
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.policy.authority import Authority
+from quorum.agents.state.seen import SeenFills
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import ZERO, add, divide, exact, magnitude, subtract
+from quorum.ledger.rates import converted
+from quorum.market.bars import Candle
+from quorum.market.frame import Row
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import BreakerAction, Clamp, ConsensusReached, Route
 from quorum.schemas.events.execution import Auction, ExitKind, OrderRole, Trail

@@ -9,10 +9,10 @@ from typing import Literal
 import msgspec
 from msgspec import field
 
-from quorum.agents.common.accuracy import NO_OUTCOMES, Accuracy, calibrated
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.scorecards import Scorecards
-from quorum.agents.common.snapshot import NEVER, Timed
+from quorum.agents.state.accuracy import NO_OUTCOMES, Accuracy, calibrated
+from quorum.agents.state.scorecards import Scorecards
+from quorum.agents.state.snapshot import NEVER, Timed
+from quorum.market.bars import Candle
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Reading

@@ -31,8 +31,8 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
 from quorum.schemas.errors import KafkaError, QuorumError
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 
 HERE = Path(__file__).parent
 CACHE = HERE.parents[1] / ".kafka"

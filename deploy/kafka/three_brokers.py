@@ -16,7 +16,7 @@ from confluent_kafka.admin import AdminClient, ClusterMetadata
 
 from deploy.kafka.broker import START_S, Broker
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.cluster import wait_until
+from quorum.streams.transports.kafka.cluster import wait_until
 
 ANSWER_S = 30.0
 

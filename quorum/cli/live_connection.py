@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
     from quorum.schemas.events.control import Command
-    from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.event_log import EventLog
-    from quorum.streams.kafka.settings import Kafka
+    from quorum.streams.transports.embedded.log import EmbeddedLog
+    from quorum.streams.transports.event_log import EventLog
+    from quorum.streams.transports.kafka.settings import Kafka
 
 NOT_YET = 7
 """Exit code: the command was sent, but no sequencer has journaled it yet."""
@@ -33,8 +33,8 @@ TELLTALE_TOPICS = "risk-decisions", "verdict-requests", "paper-fills", "paper-ac
 
 def cluster() -> Kafka:
     """Read the QUORUM_KAFKA_* settings and configure human-readable logs. Raises KafkaError on an invalid setting."""
-    from quorum.streams.kafka.settings import kafka_from
-    from quorum.streams.monitoring import logs
+    from quorum.streams.supervisor.monitoring import logs
+    from quorum.streams.transports.kafka.settings import kafka_from
 
     kafka = kafka_from()
     logs.configure_command(secrets=[kafka.password])
@@ -64,7 +64,7 @@ def live_logs(book: str = "") -> list[EventLog]:
     if is_kafka_chosen():
         return [kafka_log()]
     from quorum.connectors.extras import not_installed
-    from quorum.streams.embedded.store import books_folder
+    from quorum.streams.transports.embedded.store import books_folder
 
     own: list[EventLog] = [*_embedded_logs(book)]
     if own and book:
@@ -87,8 +87,8 @@ def live_logs(book: str = "") -> list[EventLog]:
 
 
 def _embedded_logs(book: str) -> list[EmbeddedLog]:
-    from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.monitoring import logs
+    from quorum.streams.supervisor.monitoring import logs
+    from quorum.streams.transports.embedded.log import EmbeddedLog
 
     logs.configure_command()
     return [each for each in [EmbeddedLog.of(book)] if each.store.exists] if book else EmbeddedLog.all()
@@ -96,14 +96,14 @@ def _embedded_logs(book: str) -> list[EmbeddedLog]:
 
 def _local_broker() -> Literal["none", "ours", "foreign", "silent"]:
     """Return what listens at Kafka's default address. A `silent` one may be busy, need a login, or be no broker."""
-    from quorum.streams.kafka.settings import kafka_from
+    from quorum.streams.transports.kafka.settings import kafka_from
 
     kafka = kafka_from()
     host, _, port = kafka.bootstrap.rpartition(":")
     with socket.socket() as probe:
         if find_spec("confluent_kafka") is None or probe.connect_ex((host, int(port))):
             return "none"
-    from quorum.streams.kafka.cluster import ABSENT, ABSENT_TIMEOUT_S, Cluster
+    from quorum.streams.transports.kafka.cluster import ABSENT, ABSENT_TIMEOUT_S, Cluster
 
     refused = Cluster(kafka).refused(map(kafka.name, TELLTALE_TOPICS), ABSENT_TIMEOUT_S)
     if len(refused) < len(TELLTALE_TOPICS):
@@ -113,7 +113,7 @@ def _local_broker() -> Literal["none", "ours", "foreign", "silent"]:
 
 def running_book(name: str) -> Book:
     """Return the settings of a running book. Raises QuorumError if there is none of that name."""
-    from quorum.streams.journal.registry import loaded_registry
+    from quorum.streams.workers.sequencer.registry import loaded_registry
 
     return loaded_registry(log_of(name)).book(name)
 
@@ -158,6 +158,6 @@ def send(event: Command, wait_s: float) -> int:
 
 def kafka_log() -> EventLog:
     """Return the log on the cluster that QUORUM_KAFKA_* names."""
-    from quorum.streams.kafka_log import KafkaLog
+    from quorum.streams.transports.kafka_log import KafkaLog
 
     return KafkaLog(cluster())

@@ -65,7 +65,7 @@ def serve(
         from quorum.api.security.access import access_of
         from quorum.api.served_books import Sources
         from quorum.api.server import listen, server_of
-        from quorum.streams.lake.source import is_lake, open_sources
+        from quorum.streams.workers.lake.source import is_lake, open_sources
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)

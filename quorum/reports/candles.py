@@ -9,8 +9,8 @@ from typing import TypeVar
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
+from quorum.market.frame import Floats, Ints
+from quorum.market.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.actions import ActionApplied
 

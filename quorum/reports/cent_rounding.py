@@ -7,7 +7,7 @@ from decimal import Decimal
 from fractions import Fraction
 from math import floor
 
-from quorum.agents.common.money import CENT, multiply
+from quorum.ledger.money import CENT, multiply
 
 
 def in_cents(parts: Iterable[Decimal | Fraction], whole: Decimal) -> list[Decimal]:

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import new_level, restated
-from quorum.agents.common.money import ZERO, add, plain, subtract
-from quorum.agents.common.rejections import When, proposed_again
-from quorum.agents.common.triggers import level_of
+from quorum.agents.policy.rejections import When, proposed_again
+from quorum.ledger.corporate_actions import new_level, restated
+from quorum.ledger.money import ZERO, add, plain, subtract
+from quorum.ledger.triggers import level_of
 from quorum.reports.handlers import handlers_of
 from quorum.reports.resting_orders import Placed, resting, track
 from quorum.reports.state import Status, WorkingOrder

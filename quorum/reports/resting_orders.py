@@ -5,8 +5,8 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.common.money import plain, subtract, total
 from quorum.agents.executor.life import DONE
+from quorum.ledger.money import plain, subtract, total
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 

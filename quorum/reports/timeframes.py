@@ -6,9 +6,9 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.frame import Ints
-from quorum.agents.common.periods import BY_DATE, BY_TIME, MONTH_S, START, WEEK_S, periods_of
+from quorum.market.calendar import Calendar
+from quorum.market.frame import Ints
+from quorum.market.periods import BY_DATE, BY_TIME, MONTH_S, START, WEEK_S, periods_of
 from quorum.reports.candles import T, candle_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S, HOUR_S

@@ -14,7 +14,6 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from quorum.agents.series.define import Function
 from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
@@ -30,6 +29,7 @@ from quorum.research.run import Run
 from quorum.research.table import Naming
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.series.define import Function
 from quorum.storage.atomic_folder import move_result
 from quorum.storage.book.files import build_book, parse_settings
 from quorum.storage.rundir import RUN_FILES, newest_run

@@ -11,9 +11,9 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import csv
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.rates import Rates
 from quorum.archive.importers.column_names import plain
+from quorum.ledger.rates import Rates
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import Curve, exchange_rates, total_return
 from quorum.reports.measures.metrics import CURVE_METRICS, MIN_RETURNS, measure
 from quorum.reports.measures.trading_days import TradingDays, changes, returns_per_year

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.series.define import Bar
-from quorum.agents.series.graph import Input
 from quorum.archive.reader.archive import Archive
+from quorum.market.frame import Floats
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
+from quorum.series.define import Bar
+from quorum.series.graph import Input
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in

@@ -9,7 +9,6 @@ from typing import get_type_hints
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.agents.series.define import Bar
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.environment import keys_restored
 from quorum.connectors.files.code import read_source
@@ -20,6 +19,7 @@ from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.feature_table import FeatureRows
 from quorum.research.table import Table
 from quorum.schemas.errors import ArchiveError, BookError
+from quorum.series.define import Bar
 from quorum.storage.book.files import build_book
 from quorum.storage.rundir import BOOK
 

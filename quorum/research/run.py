@@ -15,10 +15,10 @@ from weakref import finalize
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.frame import Ints
-from quorum.agents.common.money import add, multiply
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.files.parquet import read_parquet
+from quorum.ledger.money import add, multiply
+from quorum.market.frame import Ints
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.attribution import Part, attribute
@@ -48,7 +48,7 @@ from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from quorum.streams.lake.source import open_source
+from quorum.streams.workers.lake.source import open_source
 
 PARTS: Columns[tuple[str, Part]] = {
     "by": (TEXT, lambda x: x[0]),

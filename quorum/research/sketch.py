@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.display.formats import day, moment
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.pages.figures import downsample
 from quorum.research.charts import palette

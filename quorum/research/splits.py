@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Ints
+from quorum.market.frame import Ints
 from quorum.schemas.errors import QuorumError
 
 MAX_SPLITS = 10_000

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple, Protocol
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.frame import Ints
 from quorum.connectors.extras import not_installed
 from quorum.display.formats import NOTHING, price
 from quorum.display.output import visible
+from quorum.market.frame import Ints
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, Columns, T, arrow_table

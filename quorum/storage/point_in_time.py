@@ -18,19 +18,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.actions import without_splits
-from quorum.agents.common.authority import Authority
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import Floats, Frame, Ints
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.indicators.expressions import series_of
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.bars import extend
-from quorum.agents.series import bars as b
-from quorum.agents.series.columns import column_of
-from quorum.agents.series.define import seconds_of
-from quorum.agents.series.graph import Graph
+from quorum.agents.policy.authority import Authority
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.text.disguise import cleaned
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
@@ -40,6 +31,11 @@ from quorum.connectors.models.agent.tools import Query, ToolError
 from quorum.connectors.models.chat import Json
 from quorum.connectors.voters.portfolio import by_symbol
 from quorum.display.formats import moment
+from quorum.indicators.expressions import series_of
+from quorum.ledger.corporate_actions import without_splits
+from quorum.market.bars import Candle
+from quorum.market.calendar import calendars
+from quorum.market.frame import Floats, Frame, Ints
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key, text_keys_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
@@ -50,6 +46,10 @@ from quorum.schemas.events.parts import AccountPart
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.periods import split_period
+from quorum.series import bars as b
+from quorum.series.columns import column_of
+from quorum.series.define import seconds_of
+from quorum.series.graph import Graph
 
 REACH_BARS, REACH_NS = 1_500, 30 * NS_PER_DAY
 """Candles and texts go back for the time of so many of the book's bars, and at least this long."""

@@ -29,7 +29,7 @@ from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from quorum.agents.common.frame import Floats, Ints
+    from quorum.market.frame import Floats, Ints
 
 E = TypeVar("E", bound=Event)
 S = TypeVar("S", bound=msgspec.Struct)

@@ -8,21 +8,21 @@ from hashlib import sha256
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Floats, Frame
-from quorum.agents.common.periods import period_of_bars
-from quorum.agents.common.snapshot import pack
 from quorum.agents.consensus.chart import Chart, readings_in
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
-from quorum.agents.series import bars as b
-from quorum.agents.series.warmup import SETTLED
 from quorum.agents.settings import started
+from quorum.agents.state.snapshot import pack
+from quorum.market.frame import Floats, Frame
+from quorum.market.periods import period_of_bars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import MAX_RECORD_BYTES, encode
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
+from quorum.series import bars as b
+from quorum.series.warmup import SETTLED
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.loading import Load, load_file
 from quorum.strategies.host.warm_up import in_latest_shares, learned

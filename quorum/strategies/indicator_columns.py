@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorum.agents import indicators as ta
-from quorum.agents.series.columns import Columns
-from quorum.agents.series.define import Series
+from quorum import indicators as ta
+from quorum.series.columns import Columns
+from quorum.series.define import Series
 
 STORED = {
     "sma_20": ta.sma(20),

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from socket import gethostname
 
-from quorum.agents.common.snapshot import pack
 from quorum.agents.settings import started
+from quorum.agents.state.snapshot import pack
 from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

@@ -18,8 +18,8 @@ from quorum.schemas.book.account import Account
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.streams.executor.account_checks import Finding
-from quorum.streams.executor.driver import Driver
+from quorum.streams.workers.executor.account_checks import Finding
+from quorum.streams.workers.executor.driver import Driver
 
 PATIENCE_S = 40
 TRIGGER_S = 180

@@ -17,10 +17,10 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.agents.accounts import next_mark_at
-from quorum.agents.common.frame import Frame
 from quorum.archive.reader.archive import Input, archived_inputs, open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.files.parquet import read_parquet
+from quorum.market.frame import Frame
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.targets import AllowedCode, JournaledAnswers
 from quorum.replay.audit.verdicts import AuditGateway, trusted_searches

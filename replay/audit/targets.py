@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

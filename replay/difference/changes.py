@@ -14,7 +14,6 @@ from typing import Any, Literal, get_args
 import msgspec
 from msgspec import inspect
 
-from quorum.agents.series.parameters import Setting, settings_in
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
@@ -26,6 +25,7 @@ from quorum.schemas.book.parse import Scalar, parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerAction
 from quorum.schemas.jsonschema import field_doc
+from quorum.series.parameters import Setting, settings_in
 from quorum.strategies.host.loading import rule_in
 from quorum.strategies.library import library
 from quorum.strategies.runtime import live, require_trusted

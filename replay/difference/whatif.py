@@ -14,11 +14,11 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.agents.common.money import CENT, exact, quantize, subtract
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.display.formats import moment
+from quorum.ledger.money import CENT, exact, quantize, subtract
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.settings import Settings, Sources

@@ -10,8 +10,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.frame import BAR, TRADE, Frame
+from quorum.market.calendar import Calendar
+from quorum.market.frame import BAR, TRADE, Frame
 from quorum.replay.exchange.state import Moment, Seen
 from quorum.replay.exchange.tape import is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY

@@ -9,12 +9,10 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from math import inf
 
-from quorum.agents.common.actions import book_action
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import BAR, QUOTE
-from quorum.agents.common.margin import Holding, available, cushion, liquidation_price, price_after
-from quorum.agents.common.money import (
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.corporate_actions import book_action
+from quorum.ledger.margin import Holding, available, cushion, liquidation_price, price_after
+from quorum.ledger.money import (
     ONE,
     ZERO,
     add,
@@ -26,9 +24,11 @@ from quorum.agents.common.money import (
     quantize,
     subtract,
 )
-from quorum.agents.common.position import change_position
-from quorum.agents.common.rates import Rates, converted
-from quorum.agents.common.snapshot import NEVER
+from quorum.ledger.position import change_position
+from quorum.ledger.rates import Rates, converted
+from quorum.market.bars import LATE_BAR_S
+from quorum.market.calendar import calendars
+from quorum.market.frame import BAR, QUOTE
 from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.market_rules import day_offset_ns

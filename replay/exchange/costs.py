@@ -14,8 +14,7 @@ from math import sqrt
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
-from quorum.agents.common.money import (
+from quorum.ledger.money import (
     ONE,
     ZERO,
     add,
@@ -31,6 +30,7 @@ from quorum.agents.common.money import (
     subtract,
     to_tick,
 )
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.fill_check import check_fill
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.state import Moment, Working

@@ -12,11 +12,11 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.frame import BAR
-from quorum.agents.common.margin import cushion
-from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, price_step, subtract
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.margin import cushion
+from quorum.ledger.money import ZERO, add, divide, exact, floor_to_step, multiply, price_step, subtract
+from quorum.market.bars import LATE_BAR_S
+from quorum.market.frame import BAR
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.instrument_orders import Listing
 from quorum.replay.exchange.state import Moment

@@ -5,7 +5,7 @@ It shares no arithmetic with the matching, so a mistake there stops the run inst
 
 from __future__ import annotations
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.state import Moment, Working
 from quorum.schemas.errors import StoppedError
 

@@ -14,10 +14,10 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.frame import BAR
-from quorum.agents.common.money import ONE, ZERO, add, divide, exact, multiply, subtract
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import ONE, ZERO, add, divide, exact, multiply, subtract
+from quorum.market.bars import LATE_BAR_S
+from quorum.market.frame import BAR
 from quorum.replay.exchange.bar_path import next_bar
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.instrument_orders import Listing

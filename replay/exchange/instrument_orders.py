@@ -14,12 +14,12 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, new_level, new_lots, restated
-from quorum.agents.common.frame import BAR, QUOTE
-from quorum.agents.common.money import ONE, ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
-from quorum.agents.common.order import NOT_RESTING
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.common.triggers import level_of
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, new_level, new_lots, restated
+from quorum.ledger.money import ONE, ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
+from quorum.ledger.order_states import NOT_RESTING
+from quorum.ledger.triggers import level_of
+from quorum.market.frame import BAR, QUOTE
 from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, shorter_way, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import Deal

@@ -10,10 +10,10 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
-from quorum.agents.common.money import exact, remainder
-from quorum.agents.common.order import SIGN
+from quorum.ledger.money import exact, remainder
+from quorum.ledger.order_states import SIGN
+from quorum.market.calendar import Calendar
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.state import Moment
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Instrument

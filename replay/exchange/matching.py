@@ -12,9 +12,9 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
-from quorum.agents.common.triggers import waits_above
+from quorum.ledger.triggers import waits_above
+from quorum.market.calendar import Calendar
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.bar_path import Leg, Phase, next_bar
 from quorum.replay.exchange.state import Moment, Working
 from quorum.replay.exchange.tape import Tape

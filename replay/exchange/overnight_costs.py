@@ -10,8 +10,9 @@ from decimal import Decimal
 from itertools import pairwise
 from typing import NamedTuple, get_args
 
-from quorum.agents.common.margin import Holding
-from quorum.agents.common.money import (
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.margin import Holding
+from quorum.ledger.money import (
     ZERO,
     add,
     divide,
@@ -23,8 +24,7 @@ from quorum.agents.common.money import (
     to_step,
     total,
 )
-from quorum.agents.common.position import Position, change_position
-from quorum.agents.common.snapshot import NEVER
+from quorum.ledger.position import Position, change_position
 from quorum.replay.exchange.clearing import Clearing, change_by, traded_at, with_payments
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.replay.exchange.state import Moment

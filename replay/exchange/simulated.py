@@ -14,10 +14,10 @@ from math import fsum, inf
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, Frame
-from quorum.agents.common.margin import Holding
-from quorum.agents.common.money import exact
-from quorum.agents.common.snapshot import NEVER, pack, unpack
+from quorum.agents.state.snapshot import NEVER, pack, unpack
+from quorum.ledger.margin import Holding
+from quorum.ledger.money import exact
+from quorum.market.frame import BAR, Frame
 from quorum.replay.exchange.bar_path import moment_of
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs

@@ -12,10 +12,10 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import BAR
-from quorum.agents.common.money import ZERO, add, subtract
-from quorum.agents.common.position import Position
-from quorum.agents.common.snapshot import NEVER, Reindex
+from quorum.agents.state.snapshot import NEVER, Reindex
+from quorum.ledger.money import ZERO, add, subtract
+from quorum.ledger.position import Position
+from quorum.market.frame import BAR
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 

@@ -11,8 +11,8 @@ from operator import attrgetter
 
 import numpy as np
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Ints
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Ints
 from quorum.replay.exchange.state import RANGE, VOLUME, Seen
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame, Ints
+from quorum.market.frame import BAR, QUOTE, Floats, Frame, Ints
 
 FIRST_ROWS = 256
 """Rows that are compared at first. Each further look takes four times as many, so an early touch stays cheap."""

@@ -12,11 +12,10 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import QUOTE
-from quorum.agents.common.money import CENT, ZERO, add, divide, exact, quantize, subtract, to_tick
-from quorum.agents.series.checks import Check
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
+from quorum.ledger.money import CENT, ZERO, add, divide, exact, quantize, subtract, to_tick
+from quorum.market.frame import QUOTE
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import as_answer_to
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
@@ -39,6 +38,7 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
+from quorum.series.checks import Check
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.loading import load_file

@@ -12,9 +12,9 @@ from operator import ne
 
 from msgspec import Struct
 
-from quorum.agents.common.money import divide, multiply, subtract
 from quorum.archive.reader.files import Place
 from quorum.display.formats import signed
+from quorum.ledger.money import divide, multiply, subtract
 from quorum.replay.frictions.replays import Played, Replays
 from quorum.replay.frictions.steps import FRICTIONS, chain_to, votes_are_strategy
 from quorum.reports.pages.compare import Finished

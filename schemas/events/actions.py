@@ -69,7 +69,7 @@ class ActionApplied(Event, frozen=True, kw_only=True):
     """The book has adjusted its position for a corporate action, and its executor must do the same.
 
     The executor must not report a fill or a payment for the action. After a split, it converts the open orders to new
-    shares, as `agents.common.actions.restated` does, and keeps their ids. After a delisting, it cancels them.
+    shares, as `ledger.corporate_actions.restated` does, and keeps their ids. After a delisting, it cancels them.
     """
 
     instrument: Name

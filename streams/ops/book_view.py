@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import add, subtract, total
+from quorum.ledger.money import add, subtract, total
 from quorum.reports.projection import Mark, Projection
 from quorum.reports.state import AccountKind, Money, State, Status, kind_of_money, price_state
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from quorum.agents.common.changes import Outstanding, change_refusal, differences, surviving
 from quorum.agents.desk import Desk
+from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving
 from quorum.agents.running import outstanding_in, withdrawable_from
 from quorum.agents.settings import continued, strategy_of
 from quorum.schemas.book.book import Book
@@ -14,9 +14,9 @@ from quorum.strategies.host.host import Host
 from quorum.strategies.host.strategy import rebalances
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import live
-from quorum.streams.event_log import EventLog
-from quorum.streams.journal.registry import Registry
 from quorum.streams.ops.changes import present_state
+from quorum.streams.transports.event_log import EventLog
+from quorum.streams.workers.sequencer.registry import Registry
 
 MAX_SHOWN = 80
 """Maximum length of a displayed setting, in characters."""

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.common.changes import settings_sha256
+from quorum.agents.policy.setting_changes import settings_sha256
 from quorum.connectors.files.trust import may_run_live
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -20,10 +20,10 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.event_log import EventLog
-from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.ops.command_signing import signed
+from quorum.streams.transports.event_log import EventLog
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 
 
 def present_state(event_log: EventLog, name: str) -> BookHost:

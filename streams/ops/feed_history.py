@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
+from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
 from quorum.schemas.events.actions import ActionTaken

@@ -56,8 +56,8 @@ from quorum.schemas.topics import (
     PROGRESS,
     TOPICS_OF,
 )
-from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.book_view import BookView
+from quorum.streams.transports.kafka.settings import partition_of
 
 PORTFOLIO = "portfolio"
 ALL = 1 << 62

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.metrics import Standing, show_standing
 from quorum.streams.ops.status import BookStatus
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.metrics import Standing, show_standing
 
 
 class StatusBoard:

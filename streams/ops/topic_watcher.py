@@ -33,15 +33,15 @@ from quorum.schemas.topics import (
     TOPIC_OF,
     TOPICS,
 )
-from quorum.streams.kafka.blocked_partitions import Blocked, TransactionWatch, about_blocked
-from quorum.streams.kafka.cluster import Cluster, no_topic
-from quorum.streams.kafka.lag import bounds_of, current_places
-from quorum.streams.kafka.reading import Reader, offset_at, read_back
-from quorum.streams.kafka.records import entries_of, header_of, position_of, read_own, report_skipped
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import PARTITIONS_OF, Place, Position, places_of
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower
 from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
+from quorum.streams.transports.kafka.blocked_partitions import Blocked, TransactionWatch, about_blocked
+from quorum.streams.transports.kafka.cluster import Cluster, no_topic
+from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.reading import Reader, offset_at, read_back
+from quorum.streams.transports.kafka.records import entries_of, header_of, position_of, read_own, report_skipped
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, Position, places_of
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
 """Minimum and maximum number of recent offsets read per partition.

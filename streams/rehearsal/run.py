@@ -10,7 +10,6 @@ from contextlib import ExitStack
 from msgspec import structs
 
 from quorum.agents.consensus.chart import Chart
-from quorum.agents.series.quoted import QUOTED
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
@@ -20,16 +19,17 @@ from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
+from quorum.series.quoted import QUOTED
 from quorum.storage.rundir import new_run
-from quorum.streams.agent_parts import DeskPart
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.settings import FOREVER, Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.models.gateway import Gateway
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervision import Part, Threads
+from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.supervisor.restart_loop import Part, Threads
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.settings import FOREVER, Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.gateway.gateway import Gateway
 
 END_S = 30.0
 

@@ -19,7 +19,7 @@ from typing import cast
 from confluent_kafka import Message, Producer
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.archive.reader.archive import Archive, archived_inputs
 from quorum.archive.reader.event_reader import RANKS
 from quorum.replay.engine import CLOCK_RANK, MARKET_RANK, RANK_OF, TARGETS_RANK
@@ -33,21 +33,21 @@ from quorum.schemas.events.operations import JournalProcessed, RecordRefused
 from quorum.schemas.events.verdicts import QuestionAsked, Response
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
-from quorum.streams.desk.progress import part_key, processed
-from quorum.streams.journal.intake import Intake
-from quorum.streams.journal.sequencer import INPUTS
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.publisher import ANY_PARTITION, produce
-from quorum.streams.kafka.reading import Reader
-from quorum.streams.kafka.records import header_of
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.tokens import new_client
-from quorum.streams.kafka.wire import places_of
-from quorum.streams.paper.account import PaperBook, snapshot_key
-from quorum.streams.paper.executor import PaperExecutor
-from quorum.streams.raw_records import Record
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervision import Part, Turns
+from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.transports.kafka.publisher import ANY_PARTITION, produce
+from quorum.streams.transports.kafka.reading import Reader
+from quorum.streams.transports.kafka.records import header_of
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.tokens import new_client
+from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.desk.progress import part_key, processed
+from quorum.streams.workers.paper.account import PaperBook, snapshot_key
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.sequencer.intake import Intake
+from quorum.streams.workers.sequencer.sequencer import INPUTS
+from quorum.streams.workers.sequencer.writer import Journal
 
 PART = "sequencer"
 ORDINAL = "ordinal"

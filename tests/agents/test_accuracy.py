@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.accuracy import BINS, EQUAL, Accuracy, bin_of, calibrated, weights_of
+from quorum.agents.state.accuracy import BINS, EQUAL, Accuracy, bin_of, calibrated, weights_of
 
 records = st.tuples(st.integers(0, 300), st.integers(0, 300))
 """Hits and misses."""

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.agents.common import seen
+from quorum.agents.state import seen
 from quorum.reports.explain.evidence import Reason
 from quorum.reports.measures.trades import Trading
 from quorum.schemas.events.accounting import PositionChanged

@@ -12,9 +12,9 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from quorum.agents.commands.dispatch import is_allowed
-from quorum.agents.common.seen import SeenEntries
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
+from quorum.agents.state.seen import SeenEntries
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.parse import check_book

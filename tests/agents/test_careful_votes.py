@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.common.accuracy import weights_of
+from quorum.agents.state.accuracy import weights_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.operations import AlertRaised

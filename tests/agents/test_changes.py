@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.changes import (
+from quorum.agents.policy.setting_changes import (
     Outstanding,
     change_refusal,
     differences,

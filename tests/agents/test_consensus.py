@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.accuracy import weights_of
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus import tally
+from quorum.agents.state.accuracy import weights_of
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed
 from quorum.schemas.events.verdicts import (
     VerdictRequested,

@@ -16,8 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum import indicators as ta
 from quorum import rule
-from quorum.agents import indicators as ta
 from quorum.agents.consensus.parts import _last_event, _price
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_S, Event
 from tests.support.agents.builders import BTC, ETH, bar, quote, trade
 

@@ -6,7 +6,7 @@ from typing import Literal
 
 import pytest
 
-from quorum.agents.common.levels import plausible
+from quorum.agents.policy.suggested_levels import plausible
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.support.agents.builders import BTC, make_input
 

@@ -14,8 +14,8 @@ from quorum.schemas.events.control import BookResumed, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.agents.answers import canceled, expired, filled
 from tests.support.agents.builders import (
     BTC,

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.money import (
+from quorum.ledger.money import (
     CENT,
     add,
     divide,

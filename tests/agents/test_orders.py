@@ -9,9 +9,9 @@ from unittest.mock import ANY
 
 import pytest
 
-from quorum.agents.common.order import TRANSITIONS, Status
 from quorum.agents.orders.answers import MAX_ENDED
 from quorum.agents.state.trading import Orders
+from quorum.ledger.order_states import TRANSITIONS, Status
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import (

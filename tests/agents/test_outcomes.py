@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus.outcomes import MAX_HORIZON_NS
 from quorum.agents.settings import continued
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.voting import OutcomesState
 from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
@@ -216,7 +216,7 @@ def test_predictions_follow_their_instrument_but_not_across_a_gap(models: int, b
 
 
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.common.scorecards.MAX_AT_ONCE", 1)
+    monkeypatch.setattr("quorum.agents.state.scorecards.MAX_AT_ONCE", 1)
     scene, request = asked_scene(models=2)
     week, cards, last = 7 * 1440, [], 100
     for minute, model, price in (

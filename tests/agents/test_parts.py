@@ -10,11 +10,11 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
 from quorum.agents.settings import started
 from quorum.agents.step import see, step
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
+from quorum.market.frame import Frame
 from quorum.research.experiments.sweep import question_settings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.order import TOO_SMALL_ALONE
 from quorum.agents.running import outstanding_in
+from quorum.ledger.order_states import TOO_SMALL_ALONE
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole
 from quorum.schemas.events.operations import AlertRaised

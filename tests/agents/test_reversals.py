@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.agents.common.sizing import SIDE_OF
+from quorum.agents.policy.sizing import SIDE_OF
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested

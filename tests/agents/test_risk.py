@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.sizing import SIDE_OF
+from quorum.agents.policy.sizing import SIDE_OF
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Clamp, ConfirmationRequested, TradeApproved, TradeRejected

@@ -9,8 +9,8 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.agents.common import seen
 from quorum.agents.running import RunningBook, positions_in
+from quorum.agents.state import seen
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.errors import StoppedError

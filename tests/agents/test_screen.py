@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from quorum.agents.common import seen
-from quorum.agents.common.snapshot import pack, unpack
+from quorum.agents.state import seen
+from quorum.agents.state.snapshot import pack, unpack
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import identity
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.position import sign
 from quorum.agents.goals.votes import vote_on
+from quorum.ledger.position import sign
 from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised

@@ -12,9 +12,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from quorum.agents.common.periods import MONTH_S, WEEK_S
 from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.view import chart_of
+from quorum.market.periods import MONTH_S, WEEK_S
 from quorum.reports.pages.chart import Chart
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline

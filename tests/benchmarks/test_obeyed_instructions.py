@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.attacks import Days
 from benchmarks.obeyed import MARKET, Defence, harm
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from tests.support.agents.builders import bar
 
 KEY = MARKET.instrument["id"]

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from benchmarks.simulation import main, rows_of
-from quorum.streams.kafka.reading import blocked
+from quorum.streams.transports.kafka.reading import blocked
 from tests.support.system.bugs import BUGS
 from tests.support.system.run import COMMAND
 

@@ -168,7 +168,7 @@ def test_every_place_says_what_is_at_stake_as_the_terminal_does(
     tab: Page, account: dict[str, Any] | None, words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
-    monkeypatch.setattr("quorum.streams.journal.intake.unstated_limits", lambda *_: {})
+    monkeypatch.setattr("quorum.streams.workers.sequencer.intake.unstated_limits", lambda *_: {})
     venue = BTC.partition("@")[2]
     text = f"{words} at {venue}" if account else words
     tab.set_viewport_size(PHONE)

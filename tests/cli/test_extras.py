@@ -12,7 +12,7 @@ import pytest
 
 from quorum.cli.main import EXTRAS
 from quorum.connectors.extras import install_command
-from quorum.streams.embedded.store import books_folder
+from quorum.streams.transports.embedded.store import books_folder
 from tests.support.cli.commands import quorum
 
 ROOT = Path(__file__).parents[2]

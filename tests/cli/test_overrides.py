@@ -101,7 +101,10 @@ def test_applying_another_limit_needs_a_reason(
     variable: str, reason: str, monkeypatch: pytest.MonkeyPatch, *, is_sent: bool
 ) -> None:
     registry, request = Mock(books=[load_book(BOOK)], retired=set()), Mock()
-    for name, result in (("cli.live.books.log_of", Mock()), ("streams.journal.registry.loaded_registry", registry)):
+    for name, result in (
+        ("cli.live.books.log_of", Mock()),
+        ("streams.workers.sequencer.registry.loaded_registry", registry),
+    ):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=result))
     monkeypatch.setattr("quorum.streams.ops.change_preview.effects", Mock(return_value=["a change"]))
     monkeypatch.setattr("quorum.cli.live.books.send", request)
@@ -119,8 +122,12 @@ def test_each_applied_book_is_sent_or_named(
     command = Mock(side_effect=[first, *[Outcome(seq=1, taken_seq=1)] * 2])
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     monkeypatch.setattr("quorum.cli.live.books.changes_of", lambda _log, _registry, books: books)
-    monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
-    for name in ("cli.live.books.log_of", "cli.live_connection.log_of", "streams.journal.registry.loaded_registry"):
+    monkeypatch.setattr("quorum.streams.supervisor.hosting.recovery.lost_books", Mock(return_value=[]))
+    for name in (
+        "cli.live.books.log_of",
+        "cli.live_connection.log_of",
+        "streams.workers.sequencer.registry.loaded_registry",
+    ):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=Mock(books=[], retired=set())))
     for name in "abc":
         (tmp_path / f"{name}.yaml").write_text(f"name: {name}\ninstruments: [{{id: A/USD@x}}]", encoding="utf-8")

@@ -21,10 +21,10 @@ from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
-from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import document
+from quorum.streams.transports.kafka.settings import partition_of
 from tests.support.agents.builders import BTC, at
 from tests.support.cli.commands import quorum
 from tests.support.streams.overview import command, event, processed

@@ -29,7 +29,7 @@ from quorum.connectors.environment import WITHHELD
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
-from quorum.streams.alerts.outbox import notice_of
+from quorum.streams.workers.alerts.outbox import notice_of
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.connectors.receivers import HttpReceiver, SmtpReceiver, running
 

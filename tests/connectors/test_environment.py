@@ -12,7 +12,7 @@ from quorum.connectors.boto import new_session
 from quorum.connectors.environment import WITHHELD, withhold_keys
 from quorum.connectors.keys import key_for
 from quorum.connectors.models import aws
-from quorum.streams.kafka.settings import kafka_from
+from quorum.streams.transports.kafka.settings import kafka_from
 
 SECRETS = """
     OPENAI_API_KEY OPENAI_API_KEY_FILE ANTHROPIC_AUTH_TOKEN APCA_API_KEY_ID X_BEARER_TOKEN NEWSAPI_KEY HF_TOKEN

@@ -12,7 +12,7 @@ from quorum.connectors.keys import key_for
 from quorum.connectors.models import provider_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import SecretError
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 
 SECRET = "wJalrXUtnFEMI-a-secret"
 WORDS = {"BTC": ["bitcoin"]}

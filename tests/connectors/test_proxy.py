@@ -35,7 +35,7 @@ from quorum.connectors.venues.ccxt_pushes import streaming
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.schemas.errors import ProxyError, QuorumError
-from quorum.streams.monitoring.logs import JsonFormatter
+from quorum.streams.supervisor.monitoring.logs import JsonFormatter
 from quorum.testkit.venue.server import Request, Response, running, serve
 from tests.support.connectors.venues.rig import Clock, account_at
 

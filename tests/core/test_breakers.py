@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from quorum import LONG, Want
 from quorum.agents.breakers.windows import SLOTS, highest, remember
-from quorum.agents.common.frame import QUOTE
 from quorum.agents.state.trading import Peaks
+from quorum.market.frame import QUOTE
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped

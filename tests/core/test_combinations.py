@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from quorum import FLAT, LONG, SHORT, Bar, Want, rule
-from quorum.agents.series.define import Position, position
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerTripped
+from quorum.series.define import Position, position
 from tests.support.core.runs import BY, at, daily_book, days, event, quote, replayed, scripted, trades, weighted
 
 HUNDRED = {"order_quantity": 100}

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from quorum import LONG, SHORT, Want
-from quorum.agents.series.define import REMOVE
 from quorum.schemas.events.execution import OrderRequested
+from quorum.series.define import REMOVE
 from tests.support.core.runs import Replayed, daily_book, days, late, quote, replayed, scripted
 
 TICKS = {"follow": "ticks"}

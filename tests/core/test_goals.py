@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from quorum import FLAT, LONG, SHORT, Bar, Want, rule
-from quorum.agents.common.frame import BAR
-from quorum.agents.series.define import Position, position
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
+from quorum.series.define import Position, position
 from tests.support.core.runs import at, daily_book, days, event, replayed, scripted, trades, weighted
 from tests.support.simulation.hostile import Row
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import TRADE
 from quorum.agents.desk import Desk
 from quorum.agents.step import see, step
+from quorum.market.frame import TRADE
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested

@@ -8,14 +8,14 @@ import numpy as np
 import pytest
 
 from quorum import LONG, SHORT, Want, rule
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import QUOTE, TRADE, Frame, Row
 from quorum.agents.desk import Desk
-from quorum.agents.series.define import Bar
 from quorum.agents.skipping import skip_ticks
 from quorum.agents.step import see
+from quorum.market.bars import Candle
+from quorum.market.frame import QUOTE, TRADE, Frame, Row
 from quorum.replay import engine
 from quorum.schemas.events.decisions import BreakerTripped
+from quorum.series.define import Bar
 from tests.support.core.runs import at, daily_book, replayed
 
 TICKS = 12_000

@@ -16,8 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents import accounts
-from quorum.agents.common.money import CONTEXT
 from quorum.agents.desk import Desk
+from quorum.ledger.money import CONTEXT
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.codec import decode

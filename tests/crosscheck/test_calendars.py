@@ -6,8 +6,8 @@ import msgspec
 import numpy as np
 import pytest
 
-from quorum.agents.common.calendar import Calendar
 from quorum.connectors.files.calendars import stored
+from quorum.market.calendar import Calendar
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import bounded
 

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum import indicators as ta
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.strategies.indicator_columns import IndicatorColumns
 from tests.support.agents.indicators.charts import random_chart
 from tests.support.crosscheck.peers import MISSING_PEER

@@ -18,7 +18,7 @@ from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.storage.book.files import load_book
 from quorum.streams.ops.feed_history import history_ends, venue_histories
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.cli.commands import quorum
 from tests.support.connectors.sources.services import Article, Services
 from tests.support.contracts.feeds import Listener

@@ -15,7 +15,7 @@ import yaml
 import quorum
 from deploy.public_api import PublicApi
 from quorum import indicators, portfolios
-from quorum.agents.series.define import Definition
+from quorum.series.define import Definition
 
 ROOT = Path(__file__).parents[2]
 DIRECTIVE = re.compile(r"^::: (\S+)\n(?: +options: (.*))?", re.MULTILINE)

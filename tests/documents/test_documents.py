@@ -24,7 +24,7 @@ from quorum.schemas.events.parts import PASSAGE_CHARS, Passage
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.rundir import RunDir
-from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import Gateway
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.support.agents.builders import BTC, ETH, at, bar, clock
 from tests.support.agents.scene import Scene, all_of, only

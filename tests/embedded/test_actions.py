@@ -17,8 +17,8 @@ from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.processing.corporate_action_feed import Actions
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.corporate_action_feed import Actions
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.agents.builders import BTC, make_book
 from tests.support.embedded.rig import Rig, running
 

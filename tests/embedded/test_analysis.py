@@ -12,8 +12,8 @@ from quorum.api.predictions import analysis
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
-from quorum.streams.embedded.gateway import Gateway
-from quorum.streams.supervision import Threads
+from quorum.streams.supervisor.restart_loop import Threads
+from quorum.streams.transports.embedded.gateway import Gateway
 from tests.support.agents.answers import no_verdict, verdict
 from tests.support.agents.builders import BTC, bar, clock, make_book, make_input
 from tests.support.agents.scene import Scene, all_of, kinds

@@ -25,15 +25,15 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import FILLS, JOURNAL, ORDERS, TOPICS
-from quorum.streams.embedded import archiver, host, log, store, strategy
-from quorum.streams.embedded.archiver import Archiver
-from quorum.streams.embedded.backup import back_up
-from quorum.streams.embedded.log import EmbeddedFollower, EmbeddedLog
-from quorum.streams.embedded.parts import Lake
-from quorum.streams.embedded.segment_writer import write_in_child, write_segment
-from quorum.streams.embedded.store import FILE, Row, Store
 from quorum.streams.ops import live_timelines
 from quorum.streams.ops.live_timelines import Follower
+from quorum.streams.transports.embedded import archiver, host, log, store, strategy
+from quorum.streams.transports.embedded.archiver import Archiver
+from quorum.streams.transports.embedded.backup import back_up
+from quorum.streams.transports.embedded.log import EmbeddedFollower, EmbeddedLog
+from quorum.streams.transports.embedded.parts import Lake
+from quorum.streams.transports.embedded.segment_writer import write_in_child, write_segment
+from quorum.streams.transports.embedded.store import FILE, Row, Store
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig, running

@@ -24,10 +24,10 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.targets import TargetsStated
-from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.ops.feed_history import history_ends, venue_histories
-from quorum.streams.processing.feed_host import HostSink, newest_events
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.supervisor.monitoring.metrics import FeedMeter
+from quorum.streams.workers.feeds.feed_host import HostSink, newest_events
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.broker import Broker, stock, time_on
 from quorum.testkit.venue.faults import Faults

@@ -29,10 +29,10 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed, RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
-from quorum.streams.desk import bookhost
-from quorum.streams.embedded import host
-from quorum.streams.embedded.store import FILE, AlreadyRunningError, Store
-from quorum.streams.paper.account import PaperBook
+from quorum.streams.transports.embedded import host
+from quorum.streams.transports.embedded.store import FILE, AlreadyRunningError, Store
+from quorum.streams.workers.desk import bookhost
+from quorum.streams.workers.paper.account import PaperBook
 from tests.support.agents.builders import at, make_book
 from tests.support.embedded.rig import BOOK, Rig, running
 

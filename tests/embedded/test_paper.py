@@ -26,9 +26,9 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import EXECUTORS, TOPIC_OF
 from quorum.storage.book.files import load_book
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.store import books_folder
-from quorum.streams.hosting.book_conflicts import check_admissible, release_accounts, remember_kafka
+from quorum.streams.supervisor.hosting.book_conflicts import check_admissible, release_accounts, remember_kafka
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.store import books_folder
 from quorum.testkit.venue.server import Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.cli.commands import EXAMPLES, quorum

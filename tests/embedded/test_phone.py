@@ -36,16 +36,16 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.storage.book.files import load_book, trust_books
-from quorum.streams.alerts import chat_commands
-from quorum.streams.alerts.chat_listener import NOT_ORIGINAL, NOT_RECORDED, REPEATED, TOO_OLD, ChatListener
-from quorum.streams.alerts.delivery import Dispatch
-from quorum.streams.alerts.fills import fill_notices
-from quorum.streams.alerts.outbox import notice_of
-from quorum.streams.alerts.summaries import add_summaries
-from quorum.streams.embedded.alerter import Alerter
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.journal.registry import Registry
-from quorum.streams.supervision import Threads
+from quorum.streams.supervisor.restart_loop import Threads
+from quorum.streams.transports.embedded.alerter import Alerter
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.workers.alerts import chat_commands
+from quorum.streams.workers.alerts.chat_listener import NOT_ORIGINAL, NOT_RECORDED, REPEATED, TOO_OLD, ChatListener
+from quorum.streams.workers.alerts.delivery import Dispatch
+from quorum.streams.workers.alerts.fills import fill_notices
+from quorum.streams.workers.alerts.outbox import notice_of
+from quorum.streams.workers.alerts.summaries import add_summaries
+from quorum.streams.workers.sequencer.registry import Registry
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.connectors.bot_api import ANN, BOB, EVE, GROUP, TOKEN, BotApi, bot_api, user_of

@@ -18,8 +18,8 @@ import pytest
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.topics import TOPICS
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.store import Row
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.store import Row
 from tests.support.embedded.rig import BOOK, Rig, running
 
 SHIM = """
@@ -71,7 +71,7 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
     callback = ctypes.CFUNCTYPE(None, ctypes.c_int)(disk.sync)
     hook = ctypes.c_void_p.in_dll(ctypes.CDLL(None), "on_sync")
     hook.value = ctypes.cast(callback, ctypes.c_void_p).value
-    with patch("quorum.streams.embedded.store.CHECKPOINT_COMMITS", 4), running() as rig:
+    with patch("quorum.streams.transports.embedded.store.CHECKPOINT_COMMITS", 4), running() as rig:
         rig.log.store._query(pragma)
         before: list[list[Row]] = [[], rows_of(rig.log)[:1], rows_of(rig.log)]
         while not rig.position:

@@ -18,10 +18,10 @@ from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged, TradeRequested
 from quorum.schemas.events.execution import CancelRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.hosting.embedded import take_waiting_changes
-from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.supervisor.hosting.embedded import take_waiting_changes
+from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig, running

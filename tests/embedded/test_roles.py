@@ -44,14 +44,14 @@ from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, requests_of
 from quorum.schemas.topics import ORDERS, VERDICTS
-from quorum.streams.alerts.delivery import Dispatch
-from quorum.streams.embedded import log as embedded_log
-from quorum.streams.embedded.alerter import Alerter
-from quorum.streams.embedded.executor import Halts
-from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.ops.change_preview import effects
 from quorum.streams.ops.live_timelines import READ
-from quorum.streams.supervision import Threads
+from quorum.streams.supervisor.restart_loop import Threads
+from quorum.streams.transports.embedded import log as embedded_log
+from quorum.streams.transports.embedded.alerter import Alerter
+from quorum.streams.transports.embedded.executor import Halts
+from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.support.agents.builders import BTC, make_book
 from tests.support.api.serving import Server, serving

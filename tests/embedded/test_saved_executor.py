@@ -12,9 +12,9 @@ from quorum.agents.executor.core import blank, replayed
 from quorum.agents.executor.state import State
 from quorum.agents.executor.trades import forget_booked
 from quorum.schemas.topics import FILLS, ORDERS
-from quorum.streams.embedded import executor
-from quorum.streams.embedded.executor import DriverLog
-from quorum.streams.embedded.store import Store
+from quorum.streams.transports.embedded import executor
+from quorum.streams.transports.embedded.executor import DriverLog
+from quorum.streams.transports.embedded.store import Store
 from tests.support.executor.simulation import Session
 from tests.support.executor.world import World
 

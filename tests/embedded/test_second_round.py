@@ -14,7 +14,7 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
-from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import Gateway
 from tests.support.agents.builders import make_book
 from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.embedded.rig import Rig, running

@@ -22,13 +22,13 @@ from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeReq
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import TOPICS
-from quorum.streams.desk.standing import standing_of
-from quorum.streams.kafka.cluster import ABSENT
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.metrics import REGISTRY, Standing
 from quorum.streams.ops.status import OUT_OF_ORDER, BookStatus, status_of
 from quorum.streams.ops.status_board import StatusBoard
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.metrics import REGISTRY, Standing
+from quorum.streams.transports.kafka.cluster import ABSENT
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.desk.standing import standing_of
 from tests.support.agents.builders import BTC, ETH, make_book
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig, running
@@ -151,10 +151,10 @@ def test_a_book_is_down_as_soon_as_its_process_has_ended() -> None:
 def test_a_local_broker_counts_only_with_our_topics(topics: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
     assert set(TELLTALE_TOPICS) <= {each.name for each in TOPICS}
     refused = Mock(side_effect=lambda names, _: {name: ABSENT for name in names if name not in topics})
-    monkeypatch.setattr("quorum.streams.kafka.cluster.Cluster.refused", refused)
+    monkeypatch.setattr("quorum.streams.transports.kafka.cluster.Cluster.refused", refused)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         kafka = Kafka(bootstrap=f"127.0.0.1:{listener.getsockname()[1]}")
-        monkeypatch.setattr("quorum.streams.kafka.settings.kafka_from", lambda: kafka)
+        monkeypatch.setattr("quorum.streams.transports.kafka.settings.kafka_from", lambda: kafka)
         if "paper-fills" in topics:
             with running():
                 assert len(live_logs()) == 2

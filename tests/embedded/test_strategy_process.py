@@ -18,7 +18,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, StrategySaved
 from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.storage.book.files import load_book
-from quorum.streams.strategy import process, worker
+from quorum.streams.workers.strategy import process, worker
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import Rig, running

@@ -16,9 +16,9 @@ from quorum.schemas.events.control import BookResumed, KillSwitchPulled, TradeRe
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported
 from quorum.streams.ops.book_view import BookView
-from quorum.streams.processing.book_feeds import alerts_of
-from quorum.streams.processing.feed_host import FeedAlert
-from quorum.streams.processing.split_evidence import SplitEvidence
+from quorum.streams.workers.feeds.book_feeds import alerts_of
+from quorum.streams.workers.feeds.feed_host import FeedAlert
+from quorum.streams.workers.feeds.split_evidence import SplitEvidence
 from tests.support.agents.builders import BTC, make_book
 from tests.support.embedded.rig import Rig, running
 

@@ -12,7 +12,7 @@ import pytest
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Refusal
-from quorum.streams.executor.live_executor import _problem_of
+from quorum.streams.workers.executor.live_executor import _problem_of
 from quorum.testkit.venue.engine import RejectedError
 from quorum.testkit.venue.faults import Call, FaultError
 from tests.support.agents.builders import BTC, ETH

@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
-from quorum.streams.executor.live_executor import _problem_of
+from quorum.streams.workers.executor.live_executor import _problem_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.support.executor.world import Clock, World, market_of

@@ -15,7 +15,7 @@ from quorum.agents.settings import continued
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
-from quorum.streams.executor.driver import compare
+from quorum.streams.workers.executor.driver import compare
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.support.agents.builders import BTC, ETH

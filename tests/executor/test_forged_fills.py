@@ -26,7 +26,7 @@ from quorum.schemas.events.execution import (
 )
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted, RequestCopied
 from quorum.schemas.topics import FILLS, TOPIC_OF
-from quorum.streams.executor.signatures import Signer
+from quorum.streams.workers.executor.signatures import Signer
 from tests.support.agents.builders import BTC
 from tests.support.executor.case import Case, every_kind
 from tests.support.executor.signing_topics import SigningTopics

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.events.placements import PlacementStarted
-from quorum.streams.executor.driver import compare
+from quorum.streams.workers.executor.driver import compare
 from tests.support.agents.builders import BTC
 from tests.support.executor.case import Case, every_kind, move_stop
 from tests.support.executor.invariants import check_placements

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.calendar import calendars
 from quorum.agents.executor.messages import Halt, Kill, Pause
+from quorum.market.calendar import calendars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import NO_ROOM, OPPOSED, REMOVED, PositionAdjusted
 from tests.support.agents.builders import BTC, make_book

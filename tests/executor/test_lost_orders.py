@@ -13,10 +13,10 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
-from quorum.streams.desk.bookhost import BookHost, unanswered
-from quorum.streams.executor.driver import compare
-from quorum.streams.executor.request_copies import ADVICE, Copier
-from quorum.streams.executor.topics import history_of
+from quorum.streams.workers.desk.bookhost import BookHost, unanswered
+from quorum.streams.workers.executor.driver import compare
+from quorum.streams.workers.executor.request_copies import ADVICE, Copier
+from quorum.streams.workers.executor.topics import history_of
 from tests.support.agents.builders import BTC
 from tests.support.executor.case import Case, every_kind, move_stop
 from tests.support.executor.owner import long, status

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.placements import PlacementStarted
-from quorum.streams.executor.missed_trades import MissedTrade, read_statement, records_of
+from quorum.streams.workers.executor.missed_trades import MissedTrade, read_statement, records_of
 from tests.support.agents.builders import BTC
 from tests.support.executor.case import Case
 from tests.support.executor.signing_topics import SigningTopics

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.agents.common.order import NOT_RESTING
+from quorum.ledger.order_states import NOT_RESTING
 from quorum.schemas.errors import VenueError
 from tests.support.agents.builders import BTC
 from tests.support.executor.case import Case, every_kind, move_stop

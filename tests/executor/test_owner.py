@@ -15,7 +15,7 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejec
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import Placement
-from quorum.streams.executor.live_executor import _problem_of
+from quorum.streams.workers.executor.live_executor import _problem_of
 from quorum.testkit.venue.account import Order
 from tests.support.agents.builders import BTC
 from tests.support.executor.case import Case, every_kind, move_stop

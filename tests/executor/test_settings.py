@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorum.schemas.book.book import Book
-from quorum.streams.executor import live_executor
+from quorum.streams.workers.executor import live_executor
 from tests.support.agents.builders import BTC, make_book
 from tests.support.executor.case import Case
 from tests.support.streams.accounts import with_account

@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import life, markets, protection, reports, trades
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import InstrumentState, State
 from quorum.agents.executor.tasks import Rank, Task
 from quorum.agents.executor.trades import on_funding
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.venue import FundingReport
 from tests.support.executor.simulation import Session
 from tests.support.executor.world import Topics

@@ -14,7 +14,7 @@ from quorum.reports.resting_orders import Placed, resting, track
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
-from quorum.streams.executor.live_executor import wind_down
+from quorum.streams.workers.executor.live_executor import wind_down
 from quorum.testkit.venue.faults import Fault
 from tests.support.agents.builders import BTC
 from tests.support.connectors.venues.rigs import RIGS

@@ -249,7 +249,7 @@ def test_a_standby_that_crashes_is_reported_and_carries_on(case: Case, monkeypat
         fill(case, "1")
         raise KeyError
 
-    monkeypatch.setattr("quorum.streams.supervision.note_crash", noted := Mock())
+    monkeypatch.setattr("quorum.streams.supervisor.restart_loop.note_crash", noted := Mock())
     standby, health, end = cut_off(case), Mock(), case.engine.clock() + 30 * NS_PER_S
     vars(case.venue)["place"] = crash
     fill(case, "1")

@@ -11,8 +11,8 @@ import pytest
 from quorum.connectors.feeds.settings import WebhookFeed
 from quorum.connectors.feeds.webhook import Webhook
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.pages import serve
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.pages import serve
 from tests.support.connectors.feeds.texts_told import RecordingSink, running, until
 from tests.support.fuzz.ports import KEY, NOW, SECRET, Case, cases
 from tests.support.patience import PATIENCE_S

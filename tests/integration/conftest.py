@@ -20,8 +20,8 @@ from msgspec import structs
 from deploy.kafka.broker import Broker, free_port, wait_for_answer, what_is_missing
 from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.settings import FOREVER, Kafka
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.settings import FOREVER, Kafka
 from tests.support.integration.containers import IMAGE, ContainerBroker
 from tests.support.integration.fixtures import NO_KAFKA, _jdk, _miss
 from tests.support.kafka import SHARED, create_topics_of, shared_broker, storage

@@ -12,10 +12,10 @@ from msgspec import structs
 from deploy.kafka.broker import Broker
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.topic_rules import MS_PER_DAY
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.topic_rules import MS_PER_DAY
 from tests.support.patience import PATIENCE_S, wait_for
 
 
@@ -67,7 +67,7 @@ def test_create_topics_waits_until_every_partition_is_ready(empty: Kafka, monkey
     def record_topics(kafka: Kafka, asked: list[tuple[str, int]], timeout_s: float) -> None:
         led.update(bounds_of(kafka, asked, timeout_s))
 
-    monkeypatch.setattr("quorum.streams.kafka.admin.bounds_of", record_topics)
+    monkeypatch.setattr("quorum.streams.transports.kafka.admin.bounds_of", record_topics)
     every = {(topic.name, n) for topic in TOPICS for n in range(topic.partitions)}
     for _ in ("new", "made by another worker, just now perhaps"):
         led.clear()

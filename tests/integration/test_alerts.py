@@ -24,13 +24,13 @@ from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.storage.book.files import load_book
-from quorum.streams.alerts.chat_listener import REPEATED
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import read_own
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake import archiver, segments
-from quorum.streams.models.budgets import alert_of
 from quorum.streams.ops.command_signing import public_key
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.alerts.chat_listener import REPEATED
+from quorum.streams.workers.gateway.budgets import alert_of
+from quorum.streams.workers.lake import archiver, segments
 from tests.support.cli.commands import quorum
 from tests.support.connectors.bot_api import ANN, bot_api
 from tests.support.connectors.receivers import HttpReceiver, running
@@ -118,7 +118,7 @@ def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
     monkeypatch.setattr(archiver, "COMMIT_S", 0.2)
     TextPublisher(kafka, Random(1)).transactions()  # the partitions end with markers, which no segment contains
     routes = write_routes(tmp_path, grace_s=1, routes=[{"to": ["a", "b"], "kinds": ["lake"]}])
-    hasty = "from quorum.streams.alerts import outbox, worker; worker.LAKE_S = worker.CHECK_S = 0; "
+    hasty = "from quorum.streams.workers.alerts import outbox, worker; worker.LAKE_S = worker.CHECK_S = 0; "
     hasty += "outbox.KEEP_NS = outbox.SWEEP_NS = 0; worker.NS_PER_MIN = 3 * 10**8"
     with (
         archiving(kafka, FolderStore(tmp_path / "lake"), topics=("ticks",)),
@@ -155,7 +155,7 @@ def test_a_trade_is_confirmed_once_by_telegram_and_its_fill_is_told_once(
     settings = {"name": "btc", "instruments": [{"id": BTC}], "risk": risk, "operators": operators}
     (tmp_path / "btc.yaml").write_text(yaml.safe_dump(pinned(settings)))
     book = load_book(tmp_path / "btc.yaml")
-    patient = f"from quorum.streams.alerts import chat_commands; chat_commands.WAIT_S = {PATIENCE_S}"
+    patient = f"from quorum.streams.workers.alerts import chat_commands; chat_commands.WAIT_S = {PATIENCE_S}"
     with bot_api() as api, closing(Session(kafka, tmp_path, patient)) as session:
         session.books = [tmp_path / "btc.yaml"]
         session.start("live")

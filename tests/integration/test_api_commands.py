@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from quorum.api import idempotent_commands
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled, RulesChanged
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.command_signing import public_key
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.api.serving import serving
 from tests.support.integration.control import entries
 from tests.support.integration.served import serving_live

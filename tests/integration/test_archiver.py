@@ -19,10 +19,10 @@ from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import unpack
-from quorum.streams.lake.restore import restore
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import unpack
+from quorum.streams.workers.lake.restore import restore
 from tests.support.faultproxy import Fault, FaultProxy
 from tests.support.integration.kills import kill_at_random
 from tests.support.integration.lakes import (

@@ -13,9 +13,9 @@ from playwright.sync_api import Locator, Page, expect
 from quorum.api.security.credentials import READ_ONLY
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events import control
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.agents.builders import make_book
 from tests.support.agents.lessons import LEARN
 from tests.support.api.serving import Server, serving
@@ -43,7 +43,9 @@ __all__ = ["browser", "complaints", "tab"]
 
 @pytest.fixture
 def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", NS_PER_DAY)  # or a busy machine trips a breaker
+    monkeypatch.setattr(
+        "quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY
+    )  # or a busy machine trips a breaker
     with serving_live(kafka, BOOK) as running:
         yield running
 
@@ -112,7 +114,7 @@ def test_a_locked_instrument_has_a_button_that_asks_to_unlock_it(
 ) -> None:
     complaints.append("409")
     key = BOOK.instruments[0].id
-    monkeypatch.setattr("quorum.streams.desk.bookhost.locked_in", lambda _: [key])
+    monkeypatch.setattr("quorum.streams.workers.desk.bookhost.locked_in", lambda _: [key])
     tick(kafka, 40_001.0)
     visit(page, "book")
     press(page, "Unlock…")

@@ -22,8 +22,8 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.storage.book.files import load_book
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import judge
 from quorum.testkit.conformance.script import play

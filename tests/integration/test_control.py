@@ -23,11 +23,11 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, Side
 from quorum.schemas.topics import ORDERS
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import positions_of
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.agents.builders import BTC, bar, make_book
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.integration.control import entries
@@ -83,8 +83,8 @@ def test_a_command_reports_its_own_journal_entry(kafka: Kafka) -> None:
 
 def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     # However slow the machine is, nothing counts as old.
-    monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", 3600 * NS_PER_S)
-    monkeypatch.setattr("quorum.agents.common.authority.MAX_DELAY_S", 3600)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", 3600 * NS_PER_S)
+    monkeypatch.setattr("quorum.agents.policy.authority.MAX_DELAY_S", 3600)
     book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
     with sequencing(kafka, book), deciding(kafka, book):
         publisher, now = Publisher(kafka), time.time_ns()

@@ -15,10 +15,10 @@ from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.store.opening import open_store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import decode
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.processing.feed_host import FeedHost
-from quorum.streams.processing.file_feed import Files
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.feeds.feed_host import FeedHost
+from quorum.streams.workers.feeds.file_feed import Files
 from tests.support.cli.commands import quorum
 from tests.support.connectors.feeds.servers import Binance, Item
 from tests.support.integration.feeding import fed

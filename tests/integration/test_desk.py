@@ -21,13 +21,13 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.desk.progress import processed
-from quorum.streams.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import BY_BOOK, Position, frame_headers
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
 from tests.support.agents.builders import clock, make_input
 from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish
 from tests.support.patience import PATIENCE_S
@@ -39,11 +39,11 @@ NEIGHBOR = next(name for name in map("b{}".format, range(99)) if partition_of(na
 CHILD = """
 import json, os, signal, sys
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.streams.desk import worker as desk
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.desk.progress import processed
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
+from quorum.streams.workers.desk import worker as desk
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import read_back
 from quorum.schemas.topics import JOURNAL
 from tests.support.replay.market import book_of
 
@@ -184,7 +184,7 @@ def test_a_changed_book_publishes_its_new_decisions(kafka: Kafka) -> None:
 
 def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     last = publish(kafka, HISTORY, 7)
-    monkeypatch.setattr("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", 0)
+    monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
     producer = process_all(kafka)._snapshots._producer
     assert producer is not None
     assert not producer.flush(PATIENCE_S)  # the desk does not wait for snapshots
@@ -196,7 +196,7 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
         reads.append((topic, start))
         return read_back(kafka, topic, partition, start, end)
 
-    monkeypatch.setattr("quorum.streams.desk.worker.read_back", record_reads)
+    monkeypatch.setattr("quorum.streams.workers.desk.worker.read_back", record_reads)
     assert process_all(kafka).offset == len(last)
     assert [start for topic, start in reads if topic == JOURNAL] == [len(last)]
     assert duplicates(outputs(kafka)) == 0
@@ -204,7 +204,7 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
 
 @pytest.mark.nightly
 def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", 0)
+    monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
     names = [name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION][: SNAPSHOTS_AT_ONCE + 1]
     books = [msgspec.structs.replace(HISTORY.book, name=name) for name in names]
     desk = DeskPartition(kafka, PARTITION, books, Publisher(kafka))

@@ -16,9 +16,9 @@ from faust.transport.consumer import Consumer
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.agent_parts import DeskPart
-from quorum.streams.desk import agent as application
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.desk import agent as application
 from tests.support.patience import PATIENCE_S, is_reached
 
 pytestmark = pytest.mark.nightly
@@ -27,10 +27,10 @@ ROOT = Path(__file__).parents[2]
 STUCK = """
 import json, sys, threading, time
 import faust
-from quorum.streams.agent_parts import DeskPart
-from quorum.streams.desk import agent as application
-from quorum.streams.kafka.faust import running as fausthost
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.workers.desk import agent as application
+from quorum.streams.transports.kafka.faust import running as fausthost
+from quorum.streams.transports.kafka.settings import Kafka
 
 def process(desk, partition, records):
     raise OSError("planned")
@@ -61,7 +61,7 @@ def test_a_crashed_desk_ends_even_if_faust_waits_for_a_commit(kafka: Kafka, monk
         await asyncio.Event().wait()
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
-    monkeypatch.setattr("quorum.streams.kafka.faust.fetching.COMMIT_S", 0.2)
+    monkeypatch.setattr("quorum.streams.transports.kafka.faust.fetching.COMMIT_S", 0.2)
     monkeypatch.setattr(Consumer, "commit_and_end_transactions", commit_and_end_transactions)
     publish(kafka)
     raised: list[KafkaError] = []

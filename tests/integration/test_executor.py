@@ -15,14 +15,14 @@ import pytest
 from confluent_kafka import KafkaException, Producer
 from msgspec import structs
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.execution import OrderAccepted
 from quorum.schemas.topics import ACCOUNTS, ORDERS, PAPER_FILLS, PROGRESS
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.monitoring import metrics
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.integration.executor import canonical, fills, publish, recreate_topic, running, wait_for_fills
 from tests.support.integration.fault_kinds import limit_snapshots
 from tests.support.patience import PATIENCE_S, wait_for
@@ -35,9 +35,9 @@ CHILD = """
 import json, os, signal, sys, threading
 from confluent_kafka import Producer
 from msgspec import structs
-from quorum.streams.kafka import transactions
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.paper import executor
+from quorum.streams.transports.kafka import transactions
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.paper import executor
 from tests.support.replay.market import book_of
 
 arguments = json.loads(sys.argv[1])
@@ -155,7 +155,7 @@ def test_a_fill_waits_for_its_time_across_a_restart(kafka: Kafka, history: Histo
 def test_a_recreated_topic_causes_no_lost_or_repeated_fills(
     kafka: Kafka, history: History, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.streams.paper.executor.LOST_AFTER_S", 1.0)
+    monkeypatch.setattr("quorum.streams.workers.paper.executor.LOST_AFTER_S", 1.0)
     partition, third = partition_of(history.book.name), len(history.journal) // 3
     publish(kafka, history, Random(8), end=third)
     first = PaperExecutor(kafka, partition, [history.book])

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from deploy.kafka.three_brokers import ThreeBrokers
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.settings import partition_of
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.settings import partition_of
 from tests.support.integration.failover import BOOKS, FAULTS, trading
 from tests.support.integration.failover_checks import Witness, at_venue, in_log
 from tests.support.patience import PATIENCE_S

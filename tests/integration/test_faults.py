@@ -17,14 +17,14 @@ from quorum.schemas.base import market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
-from quorum.streams.desk.worker import DeskPartition
-from quorum.streams.kafka.membership import Membership
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers
-from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.health import Health
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.kafka.membership import Membership
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.workers.desk.worker import DeskPartition
 from tests.support.integration.fault_kinds import limit_snapshots
 from tests.support.integration.faults import Result, SessionRunner
 from tests.support.integration.session import write_live_book
@@ -73,7 +73,7 @@ def test_a_worker_replaced_by_its_namesake_fails_instead_of_hanging(kafka: Kafka
 def test_a_desk_logs_a_failed_snapshot_and_continues(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", 0)
+    monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
     limit_snapshots(kafka, 10)
     desk = DeskPartition(kafka, partition_of(book.name), [book], Publisher(kafka))

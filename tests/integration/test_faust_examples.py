@@ -19,8 +19,8 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS, ORDERS, TOPIC_OF
 from quorum.storage.book.files import load_book
-from quorum.streams.kafka.reading import read_events
-from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.reading import read_events
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.integration.session import ROOT, Session, sample_events, write_live_book
 from tests.support.patience import PATIENCE_S
 from tests.support.serializers import framed

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from quorum.schemas.codec import encode
 from quorum.schemas.topics import CONTROL, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS_OF
-from quorum.streams.desk.progress import processed
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.topic_watcher import KafkaFollower
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.workers.desk.progress import processed
 from tests.support.patience import PATIENCE_S
 from tests.support.reports.timeline.live_runs import filled
 from tests.support.simulation.harness import (

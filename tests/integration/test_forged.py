@@ -17,14 +17,14 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import BOOKS, CONTROL, DEAD_LETTERS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPICS
-from quorum.streams.journal import inputs
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka import reading
-from quorum.streams.kafka.reading import newest_position, read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.command_signing import public_key
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.transports.kafka import reading
+from quorum.streams.transports.kafka.reading import newest_position, read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.sequencer import inputs
+from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.agents.builders import make_book
 from tests.support.fuzz.wire import Raw, RawProducer
 from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish

@@ -13,11 +13,11 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import JOURNAL, TOPICS
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import LOST_HEADERS, headers_in
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import LOST_HEADERS, headers_in
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.fuzz.wire import PACKINGS, Raw, RawProducer
 from tests.support.integration.executor import canonical, publish, running, wait_for_fills
 from tests.support.integration.fuzzing import Fuzzing, neighbor_of

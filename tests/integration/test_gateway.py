@@ -34,9 +34,9 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.models.gateway import Gateway
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.gateway.gateway import Gateway
 from tests.support.agents.answers import as_logged
 from tests.support.agents.builders import BTC
 from tests.support.connectors.models.asking import question as model_question
@@ -55,8 +55,8 @@ HOLD = Opinion(action="HOLD", confidence=0.5, reasoning="Wait.")
 CHILD = """
 import json, sys, threading, time
 from quorum.connectors.voters import Opinion, computed
-from quorum.streams.models.gateway import Gateway
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.workers.gateway.gateway import Gateway
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.replay.test_gateway import book
 
 arguments = json.loads(sys.argv[1])

@@ -10,10 +10,10 @@ from confluent_kafka.admin import AdminClient
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PAPER_FILLS, TOPICS
-from quorum.streams.journal import inputs
-from quorum.streams.journal.inputs import Inputs
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.sequencer import inputs
+from quorum.streams.workers.sequencer.inputs import Inputs
 from tests.support.integration.forging import forge
 from tests.support.patience import PATIENCE_S, wait_for
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.contracts.kafka import CHECKS, Cluster
 
 pytestmark = pytest.mark.nightly

@@ -18,14 +18,14 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.wire import Headers, headers_of, key_of
-from quorum.streams.journal.writer import transactional_id
-from quorum.streams.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import unpack
-from quorum.streams.lake.restore import record_of, restore
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.transactions import open_transactions
+from quorum.streams.transports.kafka.wire import unpack
+from quorum.streams.workers.lake.restore import record_of, restore
+from quorum.streams.workers.sequencer.writer import transactional_id
 from tests.support.connectors.lake.lakes import fill, frame, segments, tick
 from tests.support.integration.commits import wait_for_commits
 from tests.support.patience import PATIENCE_S
@@ -252,7 +252,7 @@ def test_a_restore_ends_and_says_why_if_kafka_does_not_end_the_open_transactions
 ) -> None:
     kafka, store, _ = archived
     delete_topics(kafka, ["journal"])
-    module = "quorum.streams.kafka.transactions"
+    module = "quorum.streams.transports.kafka.transactions"
     monkeypatch.setattr(f"{module}.TIMEOUT_S", 0.1)
     monkeypatch.setattr(f"{module}.Producer", lambda config: Producer(config | {"bootstrap.servers": "127.0.0.1:1"}))
     with pytest.raises(KafkaError, match=r"has not ended the sequencers' transactions.*nothing was restored"):

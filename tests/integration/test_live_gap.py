@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.agents.common.money import exact
+from quorum.ledger.money import exact
 from quorum.research.gap.chain import split_gap
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed
@@ -19,9 +19,9 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import Session
 from tests.support.integration.venues import JOURNAL_TIME
@@ -42,7 +42,7 @@ WORSE_VENUE = f"""
 {JOURNAL_TIME}
 from msgspec.structs import replace
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.streams.paper import account
+from quorum.streams.workers.paper import account
 account.SimulatedExchange = lambda book: SimulatedExchange(
     replace(book, venue=replace(book.venue, latency_ms=400, taker_bps=7.0, slippage_bps=4.0))
 )

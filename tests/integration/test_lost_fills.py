@@ -24,13 +24,8 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.topics import FILLS, JOURNAL
-from quorum.streams.executor.account_checks import reconciliation
-from quorum.streams.executor.signatures import Signer
-from quorum.streams.executor.topics import FencedLog, history
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.kafka.reading import (
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.transports.kafka.reading import (
     Reader,
     await_commits,
     bounds,
@@ -39,11 +34,16 @@ from quorum.streams.kafka.reading import (
     read_events,
     read_journal,
 )
-from quorum.streams.kafka.records import is_already_journaled
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.lake.fills import Completed, complete_fills
+from quorum.streams.transports.kafka.records import is_already_journaled
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.executor.account_checks import reconciliation
+from quorum.streams.workers.executor.signatures import Signer
+from quorum.streams.workers.executor.topics import FencedLog, history
+from quorum.streams.workers.lake.fills import Completed, complete_fills
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.writer import Journal
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.support.connectors.venues.rig import PRICE, SPOT
@@ -141,7 +141,7 @@ def remembered(kafka: Kafka, book: Book = BOOK) -> str:
 def test_a_sequencer_skips_restored_records_whose_ids_it_has_forgotten(kafka: Kafka) -> None:
     prepare(kafka, "a", [("a", 1), ("bc", 5), ("d", 1)])  # a sequencer has run since the loss
     complete_fills(kafka)
-    with patch("quorum.streams.journal.writer.REMEMBERED_IDS", 1):
+    with patch("quorum.streams.workers.sequencer.writer.REMEMBERED_IDS", 1):
         sequence(kafka, "e")
     assert journaled(kafka) == "abcde"
 

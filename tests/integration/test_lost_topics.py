@@ -19,14 +19,14 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL
 from quorum.storage.book.files import load_book
-from quorum.streams.journal.registry import loaded_registry
-from quorum.streams.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.ops.status import status_of
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.cli.commands import quorum
 from tests.support.integration.executor import running
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake
@@ -89,7 +89,10 @@ def test_a_book_keeps_its_limits_after_books_was_lost(kafka: Kafka, session: Ses
 @pytest.mark.nightly
 def test_a_worker_names_a_missing_topic_that_it_has_not_needed_yet(kafka: Kafka, session: Session) -> None:
     desk = session.spawn(
-        "ops", "worker", "desk", prelude="from quorum.streams.kafka import access_errors; access_errors.EVERY_S=1"
+        "ops",
+        "worker",
+        "desk",
+        prelude="from quorum.streams.transports.kafka import access_errors; access_errors.EVERY_S=1",
     )
     session.wait_for("it runs", lambda: "started" in session.log_of(desk))
     delete_topics(kafka, ["portfolio"])

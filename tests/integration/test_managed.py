@@ -17,7 +17,7 @@ from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, Trade
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
 from quorum.storage.book.files import load_book
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from tests.support.agents.builders import BTC, TRADING_RULES, at, bar
 from tests.support.agents.scene import all_of
 from tests.support.cli.commands import quorum
@@ -59,7 +59,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     path.write_text(yaml.safe_dump(BOOK))
     book = load_book(path)
     minutes = count((time.time_ns() - at(0)) // NS_PER_MIN + 60)  # exits ignore a bar that ended before the entry
-    prelude = f"{JOURNAL_TIME}\nfrom quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
+    prelude = f"{JOURNAL_TIME}\nfrom quorum.streams.workers.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]
         for role in ("sequencer", "strategy", "executor"):

@@ -20,9 +20,9 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.topics import TOPICS_OF
 from quorum.schemas.wire import key_of
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import read_own
-from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import make_book
 from tests.support.api.assistant import connected, in_process
 from tests.support.api.serving import Server, serving
@@ -39,10 +39,10 @@ TERMS = {"target": "long", "max_quantity": 1_000, "stop_price": 90, "reason": TW
 
 @pytest.fixture
 def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    for name in ("api.mcp.venue.WAIT_S", "api.mcp.orchestrator.MAX_SKEW_S", "agents.common.authority.MAX_DELAY_S"):
+    for name in ("api.mcp.venue.WAIT_S", "api.mcp.orchestrator.MAX_SKEW_S", "agents.policy.authority.MAX_DELAY_S"):
         monkeypatch.setattr(f"quorum.{name}", PATIENCE_S)
     monkeypatch.setattr("quorum.streams.ops.book_view.OLD_NS", NS_PER_DAY)
-    monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", NS_PER_DAY)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)
     with serving_live(kafka, BOOK) as running:
         for instrument, bid in ((DEAR, 100.0), (CHEAP, 99.0)):
             publish(kafka, QuoteTicked, instrument, bid=bid, ask=bid + 2, bid_size=5.0, ask_size=7.0)

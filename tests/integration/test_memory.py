@@ -12,11 +12,11 @@ from quorum.replay.code_version import Software
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.topics import BOOKS, SNAPSHOTS
 from quorum.storage.rundir import RunDir
-from quorum.streams.desk import worker
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import Snapshots
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.desk import worker
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.snapshots import Snapshots
 from tests.support.agents.memories import fill_memory
 from tests.support.integration.desk import HISTORY, PARTITION, process_all, publish
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import Session, settings_of, write_live_book
 from tests.support.patience import PATIENCE_S

@@ -33,11 +33,13 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Role
 from quorum.schemas.wire import key_of
-from quorum.streams.kafka.access_errors import missing_rights
-from quorum.streams.kafka.acl import Differences, change, compare, rule_of, users_of
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.membership import Membership
-from quorum.streams.kafka.permissions import (
+from quorum.streams.ops.book_view import BookView
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.kafka.access_errors import missing_rights
+from quorum.streams.transports.kafka.acl import Differences, change, compare, rule_of, users_of
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.membership import Membership
+from quorum.streams.transports.kafka.permissions import (
     GROUP,
     ROLES,
     TOPIC,
@@ -48,13 +50,11 @@ from quorum.streams.kafka.permissions import (
     rights_of,
     written_by,
 )
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.topic_check import check_topics
-from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.monitoring.health import Health
-from quorum.streams.ops.book_view import BookView
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.topic_check import check_topics
+from quorum.streams.transports.kafka.transactions import open_transactions
+from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.testkit.venue.server import serve
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.connectors.receivers import HttpReceiver, running

@@ -28,12 +28,12 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.rundir import RunDir
-from quorum.streams.kafka.cluster import Cluster
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack
-from quorum.streams.postgres.database import connect
-from quorum.streams.postgres.projector import Projector
-from quorum.streams.postgres.tables import Tables
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.workers.postgres.database import connect
+from quorum.streams.workers.postgres.projector import Projector
+from quorum.streams.workers.postgres.tables import Tables
 from tests.support.architecture.tree import ROOT
 from tests.support.integration.postgres import Postgres, running_postgres
 from tests.support.patience import PATIENCE_S, wait_for

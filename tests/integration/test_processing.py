@@ -21,12 +21,12 @@ from quorum.archive.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.agent_parts import ProcessingPart
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.processing.comprehend import KafkaSpending, comprehend_windows
-from quorum.streams.processing.windows import Windows
-from quorum.streams.processing.workers import ProcessedRole
+from quorum.streams.supervisor.agent_parts import ProcessingPart
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.feeds.comprehend import KafkaSpending, comprehend_windows
+from quorum.streams.workers.feeds.windows import Windows
+from quorum.streams.workers.feeds.workers import ProcessedRole
 from tests.support.connectors.processed.trades import AT, Trade, table, trade
 from tests.support.integration.feeding import published
 from tests.support.integration.session import Session
@@ -106,7 +106,7 @@ def test_bars_are_complete_and_consistent_after_a_takeover(
     end = list(quotes(AT + 1_200 * 7 * NS_PER_S + 60 * NS_PER_MIN + LATENESS_NS))
     expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns)))
     if loses_position:
-        monkeypatch.setattr("quorum.streams.processing.workers.WindowHandler.commit", forget)
+        monkeypatch.setattr("quorum.streams.workers.feeds.workers.WindowHandler.commit", forget)
     send(kafka, [tick(each) for each in trades[:700]])
     with working(kafka, "bars"):
         wait_for(lambda: len(published(kafka, "bars")) > 100)
@@ -244,7 +244,7 @@ def test_comprehend_is_paid_once_if_a_worker_dies_after_publishing(kafka: Kafka,
     windows = partial(comprehend_windows, kafka, service, Decimal("0.0096"))
     send(kafka, texts[:32])
     with monkeypatch.context() as dying:
-        dying.setattr("quorum.streams.processing.workers.WindowHandler.commit", forget)
+        dying.setattr("quorum.streams.workers.feeds.workers.WindowHandler.commit", forget)
         with working(kafka, "sentiment", windows):
             wait_for(lambda: len(measured()) == 4)
     assert service.read == 30

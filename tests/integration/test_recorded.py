@@ -46,12 +46,12 @@ from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from quorum.storage.rundir import RunDir
 from quorum.storage.time_span import parse_span
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.integration.faults import Tail
 from tests.support.integration.session import Session, archived_events
 from tests.support.patience import PATIENCE_S
@@ -61,7 +61,7 @@ from tests.support.replay.memorylog import MemoryLog
 pytestmark = pytest.mark.nightly
 
 ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
-SNAPSHOTS_EVERY_5_S = "from quorum.streams.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"
+SNAPSHOTS_EVERY_5_S = "from quorum.streams.workers.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"
 """Lets a killed desk resume from a snapshot instead of the start of the journal."""
 Command = BookPaused | BookResumed | TradeConfirmed | TradeDeclined | KillSwitchPulled | RulesChanged
 STEPS, STEP_S = 400, 0.1

@@ -15,16 +15,16 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookPaused, BookResumed, Command, KillSwitchPulled
 from quorum.schemas.topics import CONTROL
-from quorum.streams.executor.worker import Halts
-from quorum.streams.journal.inputs import Inputs
-from quorum.streams.journal.intake import Intake
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import COMMANDS
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.reading import Reader
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog, KafkaTail
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.reading import Reader
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog, KafkaTail
+from quorum.streams.workers.executor.worker import Halts
+from quorum.streams.workers.sequencer.inputs import Inputs
+from quorum.streams.workers.sequencer.intake import Intake
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import COMMANDS
+from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.integration.alerts import alerts
 from tests.support.integration.executor import recreate_topic
 from tests.support.integration.sequencer import ALPHA, entries, is_ticking, send, sequencing

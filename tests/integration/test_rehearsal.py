@@ -13,8 +13,8 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.rehearsal.run import rehearse
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.replay.costs import at_five
 
 pytestmark = pytest.mark.nightly

@@ -28,21 +28,21 @@ from quorum.schemas.topics import (
     TARGETS,
     TOPIC_OF,
 )
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import PIECE
-from quorum.streams.desk.worker import DeskPartition
-from quorum.streams.journal.entries import Entries
-from quorum.streams.kafka.admin import add_partitions, delete_topics
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader, read_back, read_events
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import OFFSET, Position, frame_headers, pack
-from quorum.streams.lake.restore import restore
-from quorum.streams.lake.segments import check_history
 from quorum.streams.ops.changes import change_request
-from quorum.streams.paper.account import Offsets, PaperBook
+from quorum.streams.transports.kafka.admin import add_partitions, delete_topics
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import Reader, read_back, read_events
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import OFFSET, Position, frame_headers, pack
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.snapshots import PIECE
+from quorum.streams.workers.desk.worker import DeskPartition
+from quorum.streams.workers.lake.restore import restore
+from quorum.streams.workers.lake.segments import check_history
+from quorum.streams.workers.paper.account import Offsets, PaperBook
+from quorum.streams.workers.sequencer.entries import Entries
 from tests.support.connectors.lake.lakes import START_NS, fill, kafka_record, pause, segments
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
 from tests.support.integration.session import write_live_book

@@ -24,20 +24,20 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS
 from quorum.storage.log import DERIVED_TOPICS
-from quorum.streams.desk.worker import DeskPartition
-from quorum.streams.embedded.gateway import Gateway
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.journal.entries import Entries
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader, read_back
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import PARTITIONS_OF, unpack
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import Reader, read_back
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.worker import DeskPartition
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.sequencer.entries import Entries
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import BTC, TRADING_RULES
 from tests.support.embedded.rig import Rig
 from tests.support.patience import PATIENCE_S

@@ -19,14 +19,14 @@ from msgspec import structs
 from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.agent_parts import DeskPart
-from quorum.streams.desk import agent as application
-from quorum.streams.kafka import cluster
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
+from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.transports.kafka import cluster
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
+from quorum.streams.workers.desk import agent as application
 from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.session import ROOT
 from tests.support.patience import PATIENCE_S

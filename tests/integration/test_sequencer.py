@@ -18,13 +18,13 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back, read_events
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.supervisor.monitoring.metrics import REGISTRY
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import read_back, read_events
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import make_book
 from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.sequencer import ALPHA, KEYS, entries, is_ticking, send, sequencing
@@ -69,7 +69,7 @@ def uneven(start: int, end: int) -> list[Event]:
 def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch, held_bytes: int
 ) -> None:
-    monkeypatch.setattr("quorum.streams.journal.inputs.MAX_HELD_BYTES", held_bytes)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.inputs.MAX_HELD_BYTES", held_bytes)
     registry, outage_ns = Registry(KafkaLog(kafka), [ALPHA]), 180 * NS_PER_S
     with sequencing(kafka, registry, "alpha", clock=lambda: time.time_ns() - outage_ns):
         wait_for(lambda: bool(entries(kafka, "alpha")))

@@ -18,10 +18,10 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
-from quorum.streams.executor.topics import history
-from quorum.streams.executor.worker import Halts
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.executor.topics import history
+from quorum.streams.workers.executor.worker import Halts
 from tests.support.connectors.venues.rig import SPOT
 from tests.support.integration.venues import trading
 from tests.support.patience import PATIENCE_S

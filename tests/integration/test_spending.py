@@ -33,13 +33,13 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import CALLS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.alerts.events import kind_of
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.models.call_logs import CallLog
-from quorum.streams.models.gateway import GROUP, Gateway
-from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW
-from quorum.streams.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.workers.alerts.events import kind_of
+from quorum.streams.workers.gateway.call_logs import CallLog
+from quorum.streams.workers.gateway.gateway import GROUP, Gateway
+from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW
 from tests.support.agents.answers import as_logged
 from tests.support.connectors.models.asking import PRICES
 from tests.support.connectors.models.servers import VOTE, ChatWire, serving
@@ -55,8 +55,8 @@ pytestmark = pytest.mark.topics_of("gateway")
 ROOT = Path(__file__).parents[2]
 CHILD = """
 import json, sys, threading
-from quorum.streams.models.gateway import Gateway
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.workers.gateway.gateway import Gateway
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.connectors.models.asking import PRICES
 from tests.support.connectors.models.servers import VOTE, ChatWire, serving
 from tests.support.integration.model_clients import fake_paid_clients, paid_book

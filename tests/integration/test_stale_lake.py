@@ -20,20 +20,20 @@ from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError, KafkaError, StoreError
 from quorum.schemas.events.control import BookRetirementRequested
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.hosting.recovery import starts_of
-from quorum.streams.journal.registry import loaded_registry
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.lake.backlog import backlogs
-from quorum.streams.lake.restore import restore
-from quorum.streams.lake.segments import check_history
-from quorum.streams.lake.writer import Writer
 from quorum.streams.ops.changes import Start, change_request
 from quorum.streams.ops.command_signing import public_key, signed
+from quorum.streams.supervisor.hosting.recovery import starts_of
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.lake.backlog import backlogs
+from quorum.streams.workers.lake.restore import restore
+from quorum.streams.workers.lake.segments import check_history
+from quorum.streams.workers.lake.writer import Writer
+from quorum.streams.workers.sequencer.registry import loaded_registry
+from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.cli.commands import quorum, refusal
 from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
@@ -216,8 +216,8 @@ def test_a_book_that_only_the_lake_knows_is_restored_before_it_starts(
     for name, value in settings_of(kafka).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("QUORUM_KAFKA_REPLICAS", "1")  # or a notice about the single broker comes first
-    monkeypatch.setattr("quorum.streams.hosting.service.Service.run", lambda *_, **__: None)
-    monkeypatch.setattr("quorum.streams.supervision.tune_interpreter", lambda: None)
+    monkeypatch.setattr("quorum.streams.supervisor.hosting.service.Service.run", lambda *_, **__: None)
+    monkeypatch.setattr("quorum.streams.supervisor.restart_loop.tune_interpreter", lambda: None)
     Scene(kafka, tmp_path).archive(JOURNAL)
     delete_topics(kafka, [BOOKS, JOURNAL, PROGRESS])
     live = "live", tmp_path / "alpha.yaml", "--lake", tmp_path / "lake"

@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 
 from quorum.replay.audit.run import audit
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly
 
 STALLING = """
 from pathlib import Path
-from quorum.streams.kafka import lag
-from quorum.streams.kafka.faust import fetching
+from quorum.streams.transports.kafka import lag
+from quorum.streams.transports.kafka.faust import fetching
 
 consumers, usual_s = [], lag.STALLED_S
 

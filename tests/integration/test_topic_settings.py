@@ -21,16 +21,16 @@ from quorum.schemas.codec import MAX_RECORD_BYTES
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS, TOPICS
-from quorum.streams.desk.snapshots import Snapshots, restore
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.cluster import Cluster
-from quorum.streams.kafka.reading import bounds, read_back
-from quorum.streams.kafka.settings import MIN_MESSAGE_BYTES, Kafka, partition_of
-from quorum.streams.kafka.topic_check import SettingsWatch, check_topics, refuse_first_start
-from quorum.streams.kafka.transactions import open_transactions, transaction
-from quorum.streams.kafka.wire import Position, frame_headers
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.supervisor.monitoring.metrics import REGISTRY
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.reading import bounds, read_back
+from quorum.streams.transports.kafka.settings import MIN_MESSAGE_BYTES, Kafka, partition_of
+from quorum.streams.transports.kafka.topic_check import SettingsWatch, check_topics, refuse_first_start
+from quorum.streams.transports.kafka.transactions import open_transactions, transaction
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.snapshots import Snapshots, restore
 from tests.support.cli.commands import quorum
 from tests.support.connectors.receivers import HttpReceiver, running
 from tests.support.integration.commits import wait_for_commits
@@ -142,7 +142,7 @@ def test_a_change_under_a_running_book_is_alerted_and_its_kill_switch_survives_a
     book, _ = (write_live_book(tmp_path / f"{name}.yaml", name) for name in ("old", "new"))
     channels, routes = {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_A"}}, tmp_path / "routes.yaml"
     routes.write_text(yaml.safe_dump({"channels": channels, "routes": [{"to": ["a"]}], "grace_s": 1}))
-    hasty = "from quorum.streams.kafka import topic_check; topic_check.EVERY_S = 2"
+    hasty = "from quorum.streams.transports.kafka import topic_check; topic_check.EVERY_S = 2"
     with running(HttpReceiver()) as http, closing(Session(small, tmp_path, hasty)) as session:
 
         def alerts() -> list[str]:

@@ -26,17 +26,17 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRej
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
-from quorum.streams.executor import live_executor, topics
-from quorum.streams.executor.request_copies import Copier
-from quorum.streams.executor.topics import FencedLog, history
-from quorum.streams.executor.worker import VenueExecutor
-from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.kafka import transactions
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers
-from quorum.streams.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.kafka import transactions
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.workers.executor import live_executor, topics
+from quorum.streams.workers.executor.request_copies import Copier
+from quorum.streams.workers.executor.topics import FencedLog, history
+from quorum.streams.workers.executor.worker import VenueExecutor
+from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.server import serve
@@ -130,7 +130,7 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     accepted = replace(sparse(OrderAccepted), book="real")
     FencedLog(kafka, "real", "test", "secret").append([accepted])
     with monkeypatch.context() as impatient:
-        impatient.setattr("quorum.streams.kafka.reading.SETTLE_S", 0)
+        impatient.setattr("quorum.streams.transports.kafka.reading.SETTLE_S", 0)
         with pytest.raises(KafkaError, match="has been open"):
             history(kafka, "real")
     other.abort_transaction()

@@ -11,8 +11,8 @@ import pytest
 from quorum.archive.layout import write
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.topics import PROGRESS
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import Session, write_live_book
 from tests.support.replay.archives import DAY, bar, table

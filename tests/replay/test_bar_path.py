@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from quorum.agents.common.frame import BAR
+from quorum.market.frame import BAR
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S

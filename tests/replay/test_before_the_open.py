@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import Frame
 from quorum.agents.consensus.schedule import next_question
 from quorum.connectors.models.prompts import render
 from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.connectors.voters.protocol import Answer, Opinion, computed
+from quorum.market.calendar import calendars
+from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

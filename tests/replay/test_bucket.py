@@ -14,7 +14,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.layout import write
 from quorum.archive.reader import prefetching
 from quorum.archive.reader.archive import open_archive
@@ -28,6 +27,7 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.policy import Policy
 from quorum.connectors.store.ranges import merged, missing_ranges
 from quorum.connectors.store.s3 import S3Store
+from quorum.market.frame import Frame
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S

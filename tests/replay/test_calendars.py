@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 
 import pytest
 
-from quorum.agents.common.calendar import SessionClock, calendar_of
-from quorum.agents.common.frame import Frame
 from quorum.archive.reader import archive
 from quorum.connectors.files import calendars
+from quorum.market.calendar import SessionClock, calendar_of
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderFilled, OrderRequested

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.changes import Outstanding, _money_refusal, change_refusal
+from quorum.agents.policy.setting_changes import Outstanding, _money_refusal, change_refusal
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import BookError

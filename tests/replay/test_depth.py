@@ -9,10 +9,10 @@ import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import QUOTE, TRADE
 from quorum.api.mcp.hosting import Login
 from quorum.archive.column_checks import bad_depth
 from quorum.archive.layout import DEPTH, write
+from quorum.market.frame import QUOTE, TRADE
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S

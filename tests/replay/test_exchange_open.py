@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.frame import BAR
+from quorum.market.frame import BAR
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Instrument

@@ -13,7 +13,7 @@ from hypothesis import event as note
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode, encode

@@ -8,8 +8,8 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.replay.exchange.state import RANGE, VOLUME, Seen
 from quorum.replay.exchange.tape import Tape, is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from quorum.agents.common.frame import BAR
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_S
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import summary_of, write_book

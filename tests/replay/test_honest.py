@@ -12,10 +12,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.common.money import ZERO
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.voters import Answer, Opinion, computed
+from quorum.ledger.money import ZERO
+from quorum.market.frame import Frame
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import calendar_of
-from quorum.agents.common.frame import BAR
+from quorum.market.calendar import calendar_of
+from quorum.market.frame import BAR
 from quorum.replay.exchange.market_rules import day_offset_ns
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.reports.measures.caveats import of_exchange

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import TRADE
 from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
 from quorum.archive.reader.rows import Rows, series_code
+from quorum.market.frame import TRADE
 from quorum.schemas.errors import ArchiveError
 from tests.support.replay.archives import BTC, ETH
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
+from quorum.market.frame import Frame
 from quorum.replay.audit.live import read_journal
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_S, Event
@@ -24,7 +24,7 @@ from quorum.schemas.events.targets import EntryChecked, HaltRequested, Leg, Targ
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL, FileLog
 from quorum.storage.rundir import BOOK, RunDir
-from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.agents.builders import at, bar
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from quorum.replay.audit.software import compare_software
 from quorum.replay.provenance import Provenance, this_provenance
 from quorum.schemas.codec import encode
-from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.agents.builders import T0
 from tests.support.architecture.tree import ROOT
 from tests.support.cli.commands import quorum

@@ -8,13 +8,13 @@ import msgspec
 import numpy as np
 import pytest
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import calendar_of
-from quorum.agents.series.dates import BarMaker, bars_of
 from quorum.agents.step import see
 from quorum.connectors.files.calendars import stored
+from quorum.market.bars import Candle
+from quorum.market.calendar import calendar_of
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.codec import encode
+from quorum.series.dates import BarMaker, bars_of
 from tests.support.replay.calls import MOST_CALLS, calls
 from tests.support.replay.market import IDS, Market, engine_of
 from tests.support.replay.memorylog import MemoryLog

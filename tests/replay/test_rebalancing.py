@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY
 from tests.support.agents.builders import T0, bar

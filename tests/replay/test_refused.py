@@ -16,8 +16,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.journal.intake import Intake
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.connectors.lake.lakes import START_NS, fill, kafka_record
 from tests.support.replay.archives import sequence
 

@@ -14,9 +14,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.archive.layout import SCHEMAS, write
 from quorum.archive.reader.archive import Archive, open_archive
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from tests.support.replay.archives import (

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.reader.archive import open_archive
+from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.actions import ActionTaken

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.common.rejections import NO_MEMBER
+from quorum.agents.policy.rejections import NO_MEMBER
 from quorum.agents.settings import continued, started
 from quorum.agents.step import step
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from quorum.agents.common.frame import BAR, TRADE, Frame
+from quorum.market.frame import BAR, TRADE, Frame
 from quorum.reports.candles import Candles, Shares
 from quorum.reports.measures import candle_samples
 from quorum.reports.measures.candle_samples import CandleSampler

@@ -7,7 +7,7 @@ from typing import Any, get_args
 
 import pytest
 
-from quorum.agents.common.rejections import Reason
+from quorum.agents.policy.rejections import Reason
 from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.reports.explain.checks import describe_check, describe_rejection
 from quorum.reports.explain.reasons import because

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Floats, Ints
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import buy_and_hold, deepest_drawdown, drawdowns, monthly_returns
 from quorum.reports.measures.equity_marks import curve_of
 from quorum.reports.measures.trading_days import TradingDays

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import numpy as np
 import pytest
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
-from quorum.agents.common.periods import WEEK_S
 from quorum.agents.desk import Desk
 from quorum.agents.step import see
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
+from quorum.market.periods import WEEK_S
 from quorum.reports.measures.instrument_rows import ByInstrument
 from quorum.reports.measures.late_bars import LateBars
 from quorum.schemas.base import NS_PER_S

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.desk import Desk
 from quorum.agents.step import see
+from quorum.market.frame import BAR, Frame
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.position import OpenTrade
 from quorum.agents.desk import Desk
 from quorum.agents.step import step
 from quorum.display.formats import iso
+from quorum.ledger.position import OpenTrade
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
 from quorum.schemas.base import NS_PER_MIN

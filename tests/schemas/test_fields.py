@@ -9,7 +9,7 @@ from typing import Annotated
 import msgspec
 import pytest
 
-from quorum.agents.common.money import to_cent
+from quorum.ledger.money import to_cent
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import Catalogue, decode, encode

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, Frame
+from quorum.market.frame import BAR, Frame
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.execution import Auction, OrderRequested
 from tests.support.simulation.harness import faults_of, logged, merged, run, with_restarts

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-from quorum.agents.common.frame import BAR
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged

@@ -19,7 +19,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
-from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.simulation.harness import (
     faults_of,
     run,

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.breakers import board
-from quorum.agents.common.rejections import Denial
 from quorum.agents.desk import Desk
+from quorum.agents.policy.rejections import Denial
 from quorum.agents.state.trading import Trigger
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group

@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.series import bars as b
 from quorum.agents.step import step
 from quorum.indicators import across, close
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.series import bars as b
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.playback import Playback
 from tests.support.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade

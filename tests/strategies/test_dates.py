@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import calendar_of
-from quorum.agents.series.dates import BarMaker
-from quorum.agents.series.define import Bar, seconds_of
+from quorum.market.bars import Candle
+from quorum.market.calendar import calendar_of
 from quorum.schemas.book.hours import TradingHours
+from quorum.series.dates import BarMaker
+from quorum.series.define import Bar, seconds_of
 
 NEW_YORK = calendar_of(
     TradingHours(

@@ -9,13 +9,13 @@ import pytest
 
 from quorum import columns, history, rule
 from quorum import indicators as ta
-from quorum.agents.common.snapshot import pack, unpack
-from quorum.agents.series.define import Bar
+from quorum.agents.state.snapshot import pack, unpack
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.codec import decode
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.weights import WeightsWanted
+from quorum.series.define import Bar
 from quorum.strategies.host.inputs import Parameters, SavedInputs
 from quorum.strategies.host.loading import code_of
 from quorum.strategies.host.playback import Playback

@@ -7,7 +7,7 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.series import exact
+from quorum.series import exact
 
 
 @given(st.floats(1e-300, 1e300) | st.floats(0.5, 2))

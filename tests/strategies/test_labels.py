@@ -7,14 +7,14 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents import indicators as ta
-from quorum.agents.indicators.expressions import series_of
-from quorum.agents.series.define import Series
-from quorum.agents.series.parameters import settings_of, with_settings
+from quorum import indicators as ta
 from quorum.api.chart.indicators import drawn_for
 from quorum.api.chart.labels import label_of
 from quorum.display.formats import MINUS, TIMES, short_labels
+from quorum.indicators.expressions import series_of
 from quorum.replay.difference.changes import PARAMETER, changeable
+from quorum.series.define import Series
+from quorum.series.parameters import settings_of, with_settings
 from quorum.strategies.library import library
 from tests.support.agents.builders import make_book
 

@@ -10,14 +10,14 @@ import numpy as np
 import pytest
 
 from quorum import indicators as ta
-from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.desk import Desk
-from quorum.agents.series.define import Bar, Definition
-from quorum.agents.series.graph import Graph
-from quorum.agents.series.parameters import settings_of, with_settings
-from quorum.agents.series.streaming import Indicators
+from quorum.market.frame import Floats, Frame
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
+from quorum.series.define import Bar, Definition
+from quorum.series.graph import Graph
+from quorum.series.parameters import settings_of, with_settings
+from quorum.series.streaming import Indicators
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in

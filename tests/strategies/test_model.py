@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 from quorum import features
-from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
+from quorum.market.frame import Frame
 from quorum.replay.audit.run import audit
 from quorum.research.experiments.sweep_runner import TABLE
 from quorum.schemas.book.book import Book

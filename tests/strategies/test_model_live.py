@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.changes import differences
 from quorum.agents.desk import Desk
+from quorum.agents.policy.setting_changes import differences
 from quorum.connectors.files.trust import own_folder
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
@@ -28,8 +28,8 @@ from quorum.strategies import runtime
 from quorum.strategies.host.errors import for_topic
 from quorum.strategies.host.host import Host
 from quorum.strategies.runtime import _check_warm_up
-from quorum.streams.journal.intake import _check_settings
 from quorum.streams.ops.changes import change_request
+from quorum.streams.workers.sequencer.intake import _check_settings
 from tests.support.agents.answers import filled
 from tests.support.agents.scene import Scene, all_of, kinds
 from tests.support.cli.commands import EXAMPLES

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.schemas.events.actions import ActionTaken

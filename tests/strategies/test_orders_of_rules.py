@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeRejected

@@ -19,7 +19,7 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import load_book
 from quorum.strategies.host.host import Host
-from quorum.streams.alerts.events import kind_of
+from quorum.streams.workers.alerts.events import kind_of
 from tests.support.agents.answers import filled, wants
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules, target_book
 from tests.support.agents.scene import Scene, all_of, cancels, only

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.changes import Outstanding, change_refusal, differences
-from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
+from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences
+from quorum.market.frame import Frame
 from quorum.schemas.base import Event
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderFilled

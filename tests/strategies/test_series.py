@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import quorum as api
-from quorum.agents.common.frame import Frame, Published
 from quorum.archive.reader.archive import open_archive
+from quorum.market.frame import Frame, Published
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.code import Code

@@ -14,9 +14,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
-from quorum.streams.models.answer_cache import Recall, repeated
-from quorum.streams.models.budgets import Account
-from quorum.streams.monitoring import metrics
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.workers.gateway.answer_cache import Recall, repeated
+from quorum.streams.workers.gateway.budgets import Account
 from tests.support.integration.model_clients import COST, WORST, paid_book
 from tests.support.replay.gateway import request, verdict
 from tests.support.schemas.samples import full

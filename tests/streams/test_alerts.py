@@ -45,14 +45,14 @@ from quorum.schemas.events.operations import (
 )
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.events.targets import StrategyFailed
-from quorum.streams.alerts.conditions import Conditions, Incidents, Problem, misrouted
-from quorum.streams.alerts.delivery import Courier, Dispatch
-from quorum.streams.alerts.events import kind_of, report
-from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
-from quorum.streams.alerts.worker import Alerter, LakeLag
-from quorum.streams.journal.intake import alert_about
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.models.budgets import alert_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.alerts.conditions import Conditions, Incidents, Problem, misrouted
+from quorum.streams.workers.alerts.delivery import Courier, Dispatch
+from quorum.streams.workers.alerts.events import kind_of, report
+from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
+from quorum.streams.workers.alerts.worker import Alerter, LakeLag
+from quorum.streams.workers.gateway.budgets import alert_of
+from quorum.streams.workers.sequencer.intake import alert_about
 from tests.support.agents.builders import make_book
 from tests.support.schemas.samples import full, sparse
 

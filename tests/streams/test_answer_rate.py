@@ -10,8 +10,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.journal.intake import TARGETS_AT_ONCE, Intake
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import TARGETS_AT_ONCE, Intake
 from tests.support.agents.builders import at, bar, make_book
 
 

@@ -22,13 +22,13 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.app import create_app
-from quorum.streams.desk.agent import DeskAgent
-from quorum.streams.kafka.faust.fetching import Fetched
-from quorum.streams.kafka.faust.journal import JournalHandler
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.processing.windows import Mark
-from quorum.streams.processing.workers import PartitionState, WindowHandler
+from quorum.streams.transports.kafka.faust.fetching import Fetched
+from quorum.streams.transports.kafka.faust.journal import JournalHandler
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.feeds.windows import Mark
+from quorum.streams.workers.feeds.workers import PartitionState, WindowHandler
 from tests.support.connectors.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, tick
 
@@ -96,8 +96,8 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
     ticks = {n: encode(tick(trade(KEY, n, n * NS_PER_MIN // 4))) for n in range(8)}
     fetched = fetch_of(TP("ticks", 0), ticks)._replace(generation=generation)
     published: list[Event] = []
-    monkeypatch.setattr("quorum.streams.processing.workers.Publisher", lambda _: Mock(send=published.append))
-    monkeypatch.setattr("quorum.streams.processing.workers.SETTLE_S", 0)
+    monkeypatch.setattr("quorum.streams.workers.feeds.workers.Publisher", lambda _: Mock(send=published.append))
+    monkeypatch.setattr("quorum.streams.workers.feeds.workers.SETTLE_S", 0)
     monkeypatch.setattr(WindowHandler, "_read_states", lambda *_: {("ticks", 0): PartitionState(-1, Mark(), 0, 8)})
     monkeypatch.setattr(WindowHandler, "_read_ends", lambda _: {("ticks", 0): 8})
     handler = WindowHandler(Kafka(), "bars", group="group", start="earliest")
@@ -113,7 +113,7 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
 
 
 def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.desk.agent.Publisher", Mock())
+    monkeypatch.setattr("quorum.streams.workers.desk.agent.Publisher", Mock())
     agent, desks = DeskAgent(Kafka()), {n: Mock() for n in range(4)}
     agent.partitions.update(desks)
 

@@ -20,11 +20,11 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import ProcessingFailed
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import pack, unpack
-from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import pack, unpack
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.sequencer.registry import Registry
 from tests.support.agents.builders import make_input
 from tests.support.schemas.samples import full
 from tests.support.streams.papers import replayed

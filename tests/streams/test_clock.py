@@ -7,8 +7,8 @@ import logging
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
-from quorum.streams.journal.clock import MIN_JUMP_AGE_NS, JournalClock, SteadyClock
-from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.supervisor.monitoring.metrics import REGISTRY
+from quorum.streams.workers.sequencer.clock import MIN_JUMP_AGE_NS, JournalClock, SteadyClock
 
 START = 1_700_000_000 * NS_PER_S
 HOUR = 3_600 * NS_PER_S

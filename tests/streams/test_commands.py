@@ -9,12 +9,12 @@ import pytest
 from quorum.schemas.errors import BookError, KafkaError, UnconfirmedError
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.streams import kafka_log
-from quorum.streams.journal.registry import loaded_registry
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.changes import start_of
 from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.commands import command
+from quorum.streams.transports import kafka_log
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.agents.builders import make_book, make_input
 
 KILL = make_input(KillSwitchPulled, 1, "book", operator="ann", reason="test")

@@ -14,10 +14,10 @@ from quorum.connectors.models.provider import FREE, CallError
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW, OPEN_NS
-from quorum.streams.monitoring import metrics
-from quorum.streams.processing.comprehend import DailySpending, Measurer
-from quorum.streams.processing.windows import sentiment_windows
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.workers.feeds.comprehend import DailySpending, Measurer
+from quorum.streams.workers.feeds.windows import sentiment_windows
+from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW, OPEN_NS
 from tests.support.connectors.processed.trades import AT
 
 HOUR_NS = 3_600_000_000_000

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.streams.desk.progress import processed
-from quorum.streams.paper.account import PaperBook
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.paper.account import PaperBook
 from tests.support.replay.venue import Row, bar, book_of, frame_of, order, quote, sent, trade
 
 

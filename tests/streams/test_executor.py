@@ -11,13 +11,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_order
-from quorum.streams.paper import account as paper
-from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
+from quorum.streams.workers.paper import account as paper
+from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from tests.support.replay.exchange_cases import Case, cases
 from tests.support.streams.accounts import with_account
 from tests.support.streams.paper_topics import Topics

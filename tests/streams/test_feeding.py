@@ -15,12 +15,12 @@ from quorum.connectors.feeds.protocol import Newest, RecentIds, Since, Sink, Str
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import FeedError, LogError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.book_feeds import alerts_of
-from quorum.streams.processing.feed_host import FeedAlert, FeedHost, HostSink
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.metrics import FeedMeter
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.feeds.book_feeds import alerts_of
+from quorum.streams.workers.feeds.feed_host import FeedAlert, FeedHost, HostSink
 from tests.support.agents.builders import make_book
 from tests.support.patience import is_reached
 

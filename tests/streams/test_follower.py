@@ -16,8 +16,8 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyFailed, TargetsStated
 from quorum.schemas.topics import EXTERNAL_TARGETS, TARGETS
-from quorum.streams.journal.intake import TARGETS_AT_ONCE, Intake
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import TARGETS_AT_ONCE, Intake
 from tests.support.agents.answers import filled
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, resume, target_book
 from tests.support.agents.scene import all_of, only

@@ -25,11 +25,11 @@ from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.streams.models import concurrent_calls, rate_limits
-from quorum.streams.models.answering import Answering
-from quorum.streams.models.concurrent_calls import Asking
-from quorum.streams.models.gateway import OffsetTracker
-from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
+from quorum.streams.workers.gateway import concurrent_calls, rate_limits
+from quorum.streams.workers.gateway.answering import Answering
+from quorum.streams.workers.gateway.concurrent_calls import Asking
+from quorum.streams.workers.gateway.gateway import OffsetTracker
+from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
 from tests.support.patience import PATIENCE_S
 from tests.support.replay.gateway import book, request
 

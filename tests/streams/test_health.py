@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from quorum.schemas.errors import QuorumError
-from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.health import HEALTHY_S, TROUBLED_S, Health
-from quorum.streams.monitoring.pages import LOCAL, NAMES_ENV, serve
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.health import HEALTHY_S, TROUBLED_S, Health
+from quorum.streams.supervisor.monitoring.pages import LOCAL, NAMES_ENV, serve
 from tests.support.patience import PATIENCE_S
 
 

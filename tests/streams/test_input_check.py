@@ -19,10 +19,10 @@ from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed
-from quorum.streams.journal.deletions import deletion_alert
-from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.ops.changes import change_request
-from quorum.streams.raw_records import Record, refusal
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.workers.sequencer.deletions import deletion_alert
 from tests.support.cli.commands import quorum
 from tests.support.connectors.lake.lakes import fill as fill_lake
 from tests.support.embedded.rig import BOOK, Rig, running

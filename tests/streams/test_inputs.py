@@ -13,10 +13,10 @@ import pytest
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError, RecreatedError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.journal import inputs, sharing
-from quorum.streams.journal.intake import head_of
-from quorum.streams.journal.sharing import Readers, Subscription
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.sequencer import inputs, sharing
+from quorum.streams.workers.sequencer.intake import head_of
+from quorum.streams.workers.sequencer.sharing import Readers, Subscription
 from tests.support.system.kafka.broker import Broker, Partition
 from tests.support.system.kernel import START, Kernel
 from tests.support.system.seams import simulated

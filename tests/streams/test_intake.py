@@ -21,8 +21,8 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
-from quorum.streams.journal.intake import STALE_NS, Intake, alert_about, head_of, identity_of
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import STALE_NS, Intake, alert_about, head_of, identity_of
 from tests.support.agents.builders import bar
 from tests.support.schemas.samples import sparse
 from tests.support.streams.accounts import REAL_BOOK, with_account
@@ -154,7 +154,7 @@ def test_accepts_an_old_event_in_an_equally_old_record() -> None:
 
 
 def test_rejects_duplicates_of_the_newest_events_and_of_those_in_the_journal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.journal.intake.REMEMBERED_IDS", 5)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.intake.REMEMBERED_IDS", 5)
     intake = Intake([ALPHA])
     for first in (0, 100):  # the journal is read again whenever a sequencer reopens it
         intake.remember([identity(trade(first))])

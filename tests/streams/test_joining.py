@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookRetirementRequested, ClockTicked
-from quorum.streams.desk.worker import _joined
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.workers.desk.worker import _joined
 from tests.support.schemas.samples import sparse
 
 BOOK, NEIGHBOR, *_ = (name for name in map("b{}".format, range(99)) if partition_of(name) == 0)

@@ -18,9 +18,9 @@ from hypothesis import strategies as st
 from deploy.kafka.broker import free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.cluster import Cluster
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from, partition_of
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from, partition_of
 from tests.support.cli.commands import quorum
 
 SECRET = "hunter2-Zq9"
@@ -148,7 +148,7 @@ def test_the_kafka_client_accepts_every_setting() -> None:
 
 
 def test_reports_an_unreachable_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.kafka.cluster.REQUEST_TIMEOUT_S", 0.5)
+    monkeypatch.setattr("quorum.streams.transports.kafka.cluster.REQUEST_TIMEOUT_S", 0.5)
     port = free_port()
     with pytest.raises(KafkaError, match=rf"^no Kafka broker answers at 127.0.0.1:{port} .*; start one .*BOOTSTRAP"):
         create_topics(Kafka(bootstrap=f"127.0.0.1:{port}"))

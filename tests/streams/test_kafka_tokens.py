@@ -19,9 +19,9 @@ from confluent_kafka import Consumer, KafkaException, Producer
 
 from quorum.connectors.environment import WITHHELD
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka import tokens
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from quorum.streams.kafka.tokens import Token, Tokens, new_client, oauth_token
+from quorum.streams.transports.kafka import tokens
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
+from quorum.streams.transports.kafka.tokens import Token, Tokens, new_client, oauth_token
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.token_server import SECRET, TokenServer, token_server
 

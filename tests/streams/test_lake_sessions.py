@@ -33,10 +33,10 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
-from quorum.streams.desk import bookhost
-from quorum.streams.journal.deletions import deletion_halt
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.lake.source import open_sources
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.workers.desk import bookhost
+from quorum.streams.workers.lake.source import open_sources
+from quorum.streams.workers.sequencer.deletions import deletion_halt
 from tests.support.cli.commands import quorum, refusal
 from tests.support.connectors.lake.lakes import fill
 from tests.support.embedded.rig import BOOK, Rig, running

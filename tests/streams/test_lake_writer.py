@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.streams.lake import writer
+from quorum.streams.workers.lake import writer
 
 
 @pytest.mark.slow

@@ -16,9 +16,9 @@ from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from quorum.schemas.wire import Headers
-from quorum.streams.lake.archiver import fields_of
-from quorum.streams.lake.restore import record_of
-from quorum.streams.lake.segments import (
+from quorum.streams.workers.lake.archiver import fields_of
+from quorum.streams.workers.lake.restore import record_of
+from quorum.streams.workers.lake.segments import (
     LOOSE_ROWS,
     SEGMENT_BYTES,
     SEGMENT_ROWS,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRequested
-from quorum.streams.desk.progress import processed
-from quorum.streams.paper.account import PaperBook
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.paper.account import PaperBook
 from tests.support.replay.venue import COIN, book_of, cancel, describe, frame_of, ns, order, sent, trade
 
 

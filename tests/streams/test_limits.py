@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument, ModelSettings
-from quorum.streams.models.rate_limits import (
+from quorum.streams.workers.gateway.rate_limits import (
     FAILURES_IN_A_ROW,
     MIN_CALLS,
     OPEN_NS,

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.changes import differences
+from quorum.agents.policy.setting_changes import differences
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN
@@ -20,9 +20,9 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.follower import Follower
-from quorum.streams.journal.intake import Intake, alert_about
 from quorum.streams.ops.change_preview import rule_effects
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import Intake, alert_about
 from tests.support.agents.builders import BTC, ETH, at, bar, make_input, resume
 from tests.support.agents.scene import all_of, only
 from tests.support.replay import archives

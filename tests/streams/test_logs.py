@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.display.output import printable
-from quorum.streams.monitoring.logs import (
+from quorum.streams.supervisor.monitoring.logs import (
     CLIENT_LOG,
     MAX_MESSAGES,
     JsonFormatter,

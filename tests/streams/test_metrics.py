@@ -22,12 +22,12 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderReq
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.refusals import reason_class
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.executor import worker  # noqa: F401 - registers its gauges
-from quorum.streams.journal.intake import Intake
-from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.metrics import DeskMeter, SequencerMeter
-from quorum.streams.raw_records import Record
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.metrics import DeskMeter, SequencerMeter
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.executor import worker  # noqa: F401 - registers its gauges
+from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.agents.builders import BTC, ETH, T0, bar, clock, make_book
 from tests.support.architecture.tree import ROOT
 from tests.support.schemas.samples import full
@@ -263,7 +263,7 @@ def test_a_clock_entry_advances_the_desk_position(book: Book) -> None:
 def test_the_manual_suggests_alerts_only_on_exported_metrics() -> None:
     text = (ROOT / "docs" / "guides/operations.md").read_text(encoding="utf-8")
     explained = set(re.findall(r"^\| `(quorum_[a-z_]+)`", text, re.MULTILINE))
-    import_module("quorum.streams.executor.worker")  # defines its own
+    import_module("quorum.streams.workers.executor.worker")  # defines its own
     assert explained
     assert explained <= {
         f"{metric.name}_total" if metric.type == "counter" else metric.name for metric in metrics.REGISTRY.collect()

@@ -18,11 +18,11 @@ from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.venues.adapter_choice import open_venue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.errors import DeniedError, OutageError, UnreachableError, VenueError
-from quorum.streams.executor.live_executor import await_venue, outage_during, require_safe
-from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.feed_history import check_feeds
-from quorum.streams.processing import book_feeds
-from quorum.streams.supervision import restart_on_failure, why_failed
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import restart_on_failure, why_failed
+from quorum.streams.workers.executor.live_executor import await_venue, outage_during, require_safe
+from quorum.streams.workers.feeds import book_feeds
 from quorum.testkit.venue.server import Dialect, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.agents.builders import bar, make_book

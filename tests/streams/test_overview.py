@@ -32,9 +32,9 @@ from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderF
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import document
+from quorum.streams.transports.kafka.settings import partition_of
 from tests.support.agents.builders import BTC, T0, at
 from tests.support.streams.overview import command, event, overview, processed
 

@@ -11,10 +11,10 @@ import pytest
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
 
 from quorum.schemas.topics import READERS, TOPICS, Role
-from quorum.streams.kafka import acl
-from quorum.streams.kafka.acl import compare, describe_rule, rule_of, rules, users_of
-from quorum.streams.kafka.permissions import GROUP, ROLES, TOPIC, TRANSACTION, Right, written_by
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka import acl
+from quorum.streams.transports.kafka.acl import compare, describe_rule, rule_of, rules, users_of
+from quorum.streams.transports.kafka.permissions import GROUP, ROLES, TOPIC, TRANSACTION, Right, written_by
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import quorum, refusal
 
 MANUAL = (Path(__file__).parents[2] / "docs" / "reference/kafka.md").read_text("utf-8")

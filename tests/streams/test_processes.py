@@ -17,19 +17,19 @@ from prometheus_client import generate_latest
 
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.topics import PARTITIONS
-from quorum.streams import processes
-from quorum.streams.live import ROLES, Role, spread, useful_processes
-from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.health import Health
-from quorum.streams.processes import Child, Job
-from quorum.streams.supervision import Threads, supervise, why_failed
+from quorum.streams.supervisor import child_processes
+from quorum.streams.supervisor.child_processes import Child, Job
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Threads, supervise, why_failed
+from quorum.streams.supervisor.worker_process import ROLES, Role, spread, useful_processes
 from tests.support.architecture.tree import ROOT
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.streams.children import SECRET, work
 
 PARENT = """
 import pathlib, sys, threading, functools
-from quorum.streams.processes import Child, Health, Job
+from quorum.streams.supervisor.child_processes import Child, Health, Job
 from tests.support.streams.children import work
 job = Job(functools.partial(work, pathlib.Path(sys.argv[1])), "w", [], False)
 Child("desk", job, Health("w")).run(threading.Event())
@@ -59,7 +59,7 @@ def test_processes_follow_cores_and_books(books: int, cores: int, count: int) ->
 
 @pytest.fixture
 def crashes(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    monkeypatch.setattr(processes, "CRASHES", found := set[str]())
+    monkeypatch.setattr(child_processes, "CRASHES", found := set[str]())
     return found
 
 
@@ -105,7 +105,7 @@ def test_a_killed_child_is_replaced_and_counts_as_a_crash(tmp_path: Path, crashe
 def test_a_child_that_hangs_is_killed(tmp_path: Path, crashes: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
     with supervised(tmp_path) as health:
         os.kill(pid := pids(tmp_path)[0], signal.SIGSTOP)
-        monkeypatch.setattr(processes, "HUNG_S", 0.0)
+        monkeypatch.setattr(child_processes, "HUNG_S", 0.0)
         wait_for(lambda: health.state()[0]["desk"].restarts > 0)
     assert "desk" in crashes
     with pytest.raises(ProcessLookupError):
@@ -122,7 +122,7 @@ def test_only_a_child_that_is_starting_may_be_silent_for_long(
     monkeypatch.setattr(Child, "_receive", lambda *_: next(polls) < reports)
     with pytest.raises(QuorumError, match=f"has not answered for {limit_s} s"):
         list(Child("desk", Job(partial(work, tmp_path), "w", [], has_metrics=False), Health("w")).turns())
-    assert next(polls) * processes.POLL_S == pytest.approx(limit_s, abs=1)
+    assert next(polls) * child_processes.POLL_S == pytest.approx(limit_s, abs=1)
 
 
 @pytest.mark.slow

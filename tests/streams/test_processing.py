@@ -14,12 +14,12 @@ from faust.types import TP
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
-from quorum.streams.agent_parts import ProcessingPart
-from quorum.streams.kafka.faust.fetching import Fetched, OneWorker
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import Place
-from quorum.streams.processing.windows import Mark, bar_windows
-from quorum.streams.processing.workers import PartitionState, Processor
+from quorum.streams.supervisor.agent_parts import ProcessingPart
+from quorum.streams.transports.kafka.faust.fetching import Fetched, OneWorker
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import Place
+from quorum.streams.workers.feeds.windows import Mark, bar_windows
+from quorum.streams.workers.feeds.workers import PartitionState, Processor
 from tests.support.connectors.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
 

@@ -14,11 +14,11 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
-from quorum.streams.kafka import records
-from quorum.streams.kafka.faust import header_decoding
-from quorum.streams.kafka.records import LOST_HEADERS, JournalRecord, read_own
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka import records
+from quorum.streams.transports.kafka.faust import header_decoding
+from quorum.streams.transports.kafka.records import LOST_HEADERS, JournalRecord, read_own
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
 from tests.support.architecture.tree import packages, sources
 from tests.support.fuzz.wire import PACKINGS, Raw, batch_of
 from tests.support.schemas.samples import full
@@ -94,9 +94,9 @@ def test_only_one_module_asks_the_client_for_headers() -> None:
         str(source.path)
         for package in packages()
         for source in sources(package)
-        if "confluent_kafka" in source.text or "streams.kafka" in source.text
+        if "confluent_kafka" in source.text or "streams.transports.kafka" in source.text
         for node in ast.walk(source.tree)
         if isinstance(node, ast.Call | ast.Attribute)
         and re.search(r"\.headers\(\)$|^Message\.headers$", ast.unparse(node))
     }
-    assert asking == {"streams/kafka/records.py"}
+    assert asking == {"streams/transports/kafka/records.py"}

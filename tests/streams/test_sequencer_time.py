@@ -18,14 +18,14 @@ from quorum.schemas.events.control import BacklogFound, ClockTicked, KillSwitchP
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.journal import sequencer as module
-from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer import sequencer as module
+from quorum.streams.workers.sequencer.clock import SteadyClock
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
+from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.agents.builders import BTC, make_book
 
 START = 1_700_000_000 * NS_PER_S

@@ -27,9 +27,9 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF, TOPICS
-from quorum.streams.journal.intake import head_of
-from quorum.streams.kafka.records import read_own
-from quorum.streams.raw_records import Record, refusal
+from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.workers.sequencer.intake import head_of
 from tests.support.cli.commands import quorum
 from tests.support.connectors.processed.lakes import WRITTEN_MS, write_lake
 from tests.support.schemas.samples import full

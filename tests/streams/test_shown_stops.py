@@ -18,11 +18,11 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderReq
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.embedded.log import EmbeddedFollower
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import status_of, stops_of
+from quorum.streams.transports.embedded.log import EmbeddedFollower
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import BTC, at, make_book
 from tests.support.streams.overview import event, overview, processed
 

@@ -9,13 +9,13 @@ import sys
 import pytest
 
 from quorum.runtime.crashes import CRASHED
-from quorum.streams.shutdown import SIGNALS, stop_on_signal
+from quorum.streams.supervisor.shutdown import SIGNALS, stop_on_signal
 from tests.support.architecture.tree import ROOT
 from tests.support.patience import PATIENCE_S
 
 STUBBORN = """
 import signal, threading
-from quorum.streams.shutdown import stop_on_signal
+from quorum.streams.supervisor.shutdown import stop_on_signal
 with stop_on_signal() as stopping:
     signal.raise_signal(signal.{first})
     stopping.wait()
@@ -39,7 +39,7 @@ def test_a_signal_sets_the_event_and_the_handlers_are_restored(number: signal.Si
 def test_a_signal_that_another_thread_receives_wakes_the_main_one() -> None:
     script = """
 import signal, threading
-from quorum.streams.shutdown import stop_on_signal
+from quorum.streams.supervisor.shutdown import stop_on_signal
 with stop_on_signal() as stopping:
     threading.Timer(0.2, signal.raise_signal, [signal.SIGTERM]).start()
     stopping.wait()

@@ -14,12 +14,12 @@ import pytest
 
 from quorum.runtime import crashes
 from quorum.schemas.errors import KafkaError
-from quorum.streams.journal.registry import FollowingPart, Registry
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.live import Worker
-from quorum.streams.monitoring.health import Health
-from quorum.streams.supervision import Part, Threads, Turns, until_stopped
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Part, Threads, Turns, until_stopped
+from quorum.streams.supervisor.worker_process import Worker
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
 from tests.support.patience import PATIENCE_S, wait_for
 
 COMMAND = """
@@ -27,8 +27,8 @@ import sys, threading
 from unittest.mock import Mock
 from quorum.cli import main
 from quorum.schemas.base import base_of
-from quorum.streams.monitoring.health import Health
-from quorum.streams.supervision import supervise, why_failed
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import supervise, why_failed
 
 def part():
     supervise(why_failed, Health("w"), "archiver", Mock(side_effect=[ValueError(), Mock()]), threading.Event())
@@ -48,7 +48,7 @@ def test_a_failing_role_is_restarted_while_the_others_run(
     error: BaseException, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(crashes, "CRASHES", set())
-    monkeypatch.setattr("quorum.streams.monitoring.health.FIRST_PAUSE_S", 0.0)
+    monkeypatch.setattr("quorum.streams.supervisor.monitoring.health.FIRST_PAUSE_S", 0.0)
     stopping, health = threading.Event(), Health("w")
     steady, failing = Mock(run=Mock(side_effect=lambda _: stopping.wait())), Mock()
     failures = iter([error, error])

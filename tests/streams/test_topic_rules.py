@@ -10,8 +10,8 @@ from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from quorum.streams.kafka.topic_rules import planned, unsafe_settings
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
+from quorum.streams.transports.kafka.topic_rules import planned, unsafe_settings
 from tests.support.cli.commands import quorum
 from tests.support.schemas.samples import sparse
 

@@ -28,9 +28,9 @@ from quorum.schemas.errors import FeedError
 from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeRejected
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
 from quorum.strategies.runtime import UntrustedError
-from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles

@@ -17,12 +17,12 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import ExecutorReported
-from quorum.streams.alerts import worker as alerts
-from quorum.streams.embedded import worker
-from quorum.streams.embedded.executor import VenueExecutor
-from quorum.streams.executor import live_executor
 from quorum.streams.ops import commands
 from quorum.streams.ops.overview import Overview
+from quorum.streams.transports.embedded import worker
+from quorum.streams.transports.embedded.executor import VenueExecutor
+from quorum.streams.workers.alerts import worker as alerts
+from quorum.streams.workers.executor import live_executor
 from tests.support.agents.builders import BTC, at, make_book
 from tests.support.executor.case import Case
 from tests.support.executor.without_log import cut_off

@@ -13,7 +13,7 @@ from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.archive.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.processing.windows import Mark, Windows, bar_windows, sentiment_windows
+from quorum.streams.workers.feeds.windows import Mark, Windows, bar_windows, sentiment_windows
 from tests.support.connectors.processed.bars import by_hand
 from tests.support.connectors.processed.trades import AT, Trade, table, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick

@@ -15,12 +15,12 @@ from confluent_kafka.admin import NewTopic
 from deploy.kafka.broker import Broker, what_is_missing
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.cluster import Cluster
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.topic_rules import planned
-from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import places_of
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.topic_rules import planned
+from quorum.streams.transports.kafka.transactions import open_transactions
+from quorum.streams.transports.kafka.wire import places_of
 from tests.support.patience import PATIENCE_S, wait_for
 
 SHARED = "TESTS_KAFKA_BOOTSTRAP"

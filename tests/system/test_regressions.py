@@ -14,15 +14,15 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.desk.agent import DeskAgent
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_own
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
+from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.system.bugs import Bug, planted
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kernel import FOREVER_S, START, Kernel, Process

@@ -17,8 +17,8 @@ import msgspec
 import pytest
 from confluent_kafka import KafkaException
 
-from quorum.agents.common.snapshot import unpack
 from quorum.agents.running import RunningBook
+from quorum.agents.state.snapshot import unpack
 from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.run import audit
@@ -35,28 +35,28 @@ from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.log import FileLog
-from quorum.streams.desk import bookhost, worker
-from quorum.streams.desk.agent import DeskAgent
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import restore
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.journal.writer import Journal, transactional_id
-from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_events
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import places_of
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.lake.restore import record_of
-from quorum.streams.lake.session import read_session
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
-from quorum.streams.paper.executor import PaperExecutor
-from quorum.streams.paper.rebuild import REBUILT
-from quorum.streams.strategy.agent import StrategyAgent
-from quorum.streams.supervision import Part, Turns, until_stopped
+from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
+from quorum.streams.transports.kafka.reading import Reader, newest_position, read_back, read_events
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka.transactions import open_transactions
+from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk import bookhost, worker
+from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.snapshots import restore
+from quorum.streams.workers.lake.restore import record_of
+from quorum.streams.workers.lake.session import read_session
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.paper.rebuild import REBUILT
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
+from quorum.streams.workers.sequencer.writer import Journal, transactional_id
+from quorum.streams.workers.strategy.agent import StrategyAgent
 from tests.support.executor.world import ACCOUNT
 from tests.support.system import threads
 from tests.support.system.kafka.broker import Broker, Partition, Transaction
@@ -301,7 +301,7 @@ def test_a_recovery_repeats_nothing_from_before_the_newest_sound_snapshot(lost: 
 
 
 def test_a_book_without_a_snapshot_skips_what_its_partition_had_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.kafka.reading.MAX_BLOCK_OFFSETS", 4)
+    monkeypatch.setattr("quorum.streams.transports.kafka.reading.MAX_BLOCK_OFFSETS", 4)
     name = next(each for each in map("b{}".format, count()) if partition_of(each) == N)
 
     def scene(stage: Stage) -> None:
@@ -600,7 +600,7 @@ def test_an_upgrade_keeps_an_account_whose_answers_are_on_their_way(restarts: in
             while not events(ORDERS):
                 stage.trade(1)
         with (
-            patch("quorum.streams.paper.account.PaperState", without_checksums),
+            patch("quorum.streams.workers.paper.account.PaperState", without_checksums),
             stage.running(PaperExecutor(KAFKA, N)),
         ):
             stage.kernel.sleep(1)

@@ -12,12 +12,12 @@ from confluent_kafka import KafkaError as Code
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
-from quorum.streams.journal.inputs import Inputs
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.failover import persist
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back, read_journal
-from quorum.streams.kafka.settings import partition_of
+from quorum.streams.transports.kafka.failover import persist
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.reading import read_back, read_journal
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.workers.sequencer.inputs import Inputs
+from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.producer import AdminClient
 from tests.support.system.kernel import START, Kernel

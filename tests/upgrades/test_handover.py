@@ -14,7 +14,7 @@ from quorum.replay.audit.run import audit
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.storage.rundir import RunDir
-from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.upgrades.recordings import RECORDED, Recording
 
 

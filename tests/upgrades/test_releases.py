@@ -20,13 +20,13 @@ from tests.support.upgrades.recordings import RECORDED, ROOT, Recording, release
 
 PLANTED = {
     "a field of the desk's state is renamed": (
-        "agents/common/position.py",
+        "quorum/ledger/position.py",
         "    cost: Decimal = ZERO\n",
         '    cost: Decimal = msgspec.field(default=ZERO, name="basis")\n',
         "is not the state that the journal leads to",
     ),
     "a field of the paper account is renamed": (
-        "streams/paper/account.py",
+        "streams/workers/paper/account.py",
         "    fills: int = 0\n",
         '    fills: int = msgspec.field(default=0, name="answers")\n',
         "loses state.offsets.fills",

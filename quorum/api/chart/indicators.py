@@ -13,16 +13,14 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from quorum.agents import indicators as ta
-from quorum.agents.common.actions import without_splits
-from quorum.agents.common.frame import Floats, Frame
-from quorum.agents.common.periods import period_of_bars
-from quorum.agents.series.define import Definition, Series
-from quorum.agents.series.graph import Graph
+from quorum import indicators as ta
 from quorum.api.chart.labels import field_label, label_of, wrapped_label
 from quorum.api.chart.view import timeframe_of
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import VENUE_PREFIX
+from quorum.ledger.corporate_actions import without_splits
+from quorum.market.frame import Floats, Frame
+from quorum.market.periods import period_of_bars
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
 from quorum.reports.timeframes import Timeframe
@@ -32,6 +30,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.series.define import Definition, Series
+from quorum.series.graph import Graph
 from quorum.strategies.host.errors import described
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in

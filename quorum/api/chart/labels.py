@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents import indicators as ta
-from quorum.agents.series.define import Definition, Series, timeframe_of
-from quorum.agents.series.parameters import is_negation
+from quorum import indicators as ta
 from quorum.display.formats import MINUS, TIMES
+from quorum.series.define import Definition, Series, timeframe_of
+from quorum.series.parameters import is_negation
 
 ACRONYMS = frozenset("sma ema rma dema tema wma hma vwma vwap rsi roc macd cci mfi cmf obv adx atr sar amd".split())
 TITLES = {

@@ -8,7 +8,7 @@ from io import StringIO
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CONTEXT
+from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import LINKS, Reason
 from quorum.reports.measures.trades import Trading
 from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_rows

@@ -8,9 +8,9 @@ from weakref import WeakKeyDictionary
 import msgspec
 import numpy as np
 
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.periods import period_of_bars
-from quorum.agents.common.triggers import level_of
+from quorum.ledger.triggers import level_of
+from quorum.market.calendar import calendars
+from quorum.market.periods import period_of_bars
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.pages.chart import HALTS, Box, Chart, Holdings, equity_of, interval_for, markers_of
 from quorum.reports.timeframes import Timeframe, timeframes_for

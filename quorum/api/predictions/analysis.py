@@ -13,7 +13,6 @@ from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from quorum.agents.common.calendar import WALL_CLOCK, clocks
 from quorum.agents.text.lexicon import polarity, words
 from quorum.api.idempotent_commands import Commander
 from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of, logged_answer
@@ -22,6 +21,7 @@ from quorum.api.security.credentials import Credential
 from quorum.api.served_books import Source, Sources
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.display.formats import iso
+from quorum.market.calendar import WALL_CLOCK, clocks
 from quorum.reports.state import BookState, Status
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event

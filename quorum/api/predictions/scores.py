@@ -13,11 +13,11 @@ import msgspec
 import numpy as np
 from msgspec.structs import asdict
 
-from quorum.agents.common.money import plain
-from quorum.agents.common.scorecards import REGIMES, TIMEFRAMES
 from quorum.agents.consensus.tally import ACTIONS
+from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES
 from quorum.api.shared_results import Derived
 from quorum.display.formats import iso
+from quorum.ledger.money import plain
 from quorum.reports.measures.calibration import Calibration, calibration_of
 from quorum.reports.measures.scorecard import OUTCOME, HitRate, Table, hit_rate, outcome_row, table_of
 from quorum.reports.pages.tables import inert

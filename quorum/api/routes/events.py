@@ -21,11 +21,11 @@ from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import LogError, QuorumError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import FILLS, TOPIC_OF
-from quorum.streams.journal.intake import PUBLIC, Intake
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import PUBLIC, Intake
 
 if TYPE_CHECKING:
-    from quorum.streams.event_log import EventLog, Publisher
+    from quorum.streams.transports.event_log import EventLog, Publisher
 
 
 @asynccontextmanager

@@ -12,9 +12,9 @@ import numpy as np
 from fastapi import APIRouter, Query
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.api.route_helpers import Json, Served, returns
+from quorum.market.calendar import Clock, clocks
 from quorum.reports.explain.causes import Entry
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence

@@ -10,10 +10,10 @@ import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.api.differing_settings import DifferingSettings, differing_settings
 from quorum.api.route_helpers import Json, OrderedJson, Served, returns
 from quorum.api.routes.whatif import run_folder
+from quorum.market.frame import Floats, Ints
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered

@@ -7,8 +7,8 @@ from decimal import Decimal
 from functools import partial
 from typing import TypeVar
 
-from quorum.agents.common.money import ZERO, exact, to_cent
 from quorum.api.trading.views import Account, Order, OrderStatus, Position, Quote, Ticker, VenueOrder
+from quorum.ledger.money import ZERO, exact, to_cent
 from quorum.reports.explain.checks import describe_rejection
 from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline

@@ -340,7 +340,7 @@ def _is_same(written: dict[str, Any], model: msgspec.Struct) -> bool:
 
 
 def _check_paper(book: Book, file: str, max_usd: float | None) -> None:
-    from quorum.streams.embedded.store import books_folder  # noqa: PLC0415 - slow to import
+    from quorum.streams.transports.embedded.store import books_folder  # noqa: PLC0415 - slow to import
 
     if book.accounts:
         raise BookError(f"{file} names real accounts, which a page never trades; a saved copy has none")

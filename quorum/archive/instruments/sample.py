@@ -10,9 +10,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.agents.common.calendar import SATURDAY, SUNDAY, weekday_of
 from quorum.archive.column_checks import Floats, Ints, Mask
 from quorum.archive.layout import by_value
+from quorum.market.calendar import SATURDAY, SUNDAY, weekday_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.fields import INT64_MAX
 

@@ -19,8 +19,6 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import splits_among, without_splits
-from quorum.agents.common.frame import Columns, Frame, Published
 from quorum.archive.importers.previous_imports import UNMODELED, unmodeled_reports
 from quorum.archive.importers.report import Report
 from quorum.archive.instruments import catalog
@@ -40,6 +38,8 @@ from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.series import SERIES, may_read_series, read_series
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.ledger.corporate_actions import splits_among, without_splits
+from quorum.market.frame import Columns, Frame, Published
 from quorum.schemas.base import MARKET, Event, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

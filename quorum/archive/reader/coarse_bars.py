@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents.common.frame import BAR
 from quorum.archive.reader.rows import Rows
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 

@@ -11,8 +11,6 @@ from typing import NamedTuple, cast
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import BAR
 from quorum.archive.action_rules import action_id, at_local_midnight, is_clear, order_of, shows_split
 from quorum.archive.importers.report import Report
 from quorum.archive.layout import MARKET_KINDS
@@ -26,6 +24,8 @@ from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.archive.yearly_files import shared_file
 from quorum.connectors.external_data import utc
+from quorum.market.calendar import calendars
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

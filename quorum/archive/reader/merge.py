@@ -14,8 +14,8 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import BAR, Ints, row_id
 from quorum.archive.reader.rows import Rows, concat, in_order, pop_before, series
+from quorum.market.frame import BAR, Ints, row_id
 from quorum.schemas.errors import ArchiveError
 
 NEIGHBOURHOOD_ROWS = 8192

@@ -13,13 +13,13 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
 from quorum.archive.column_checks import Mask, bad_depth, faults
 from quorum.archive.layout import DEPTH, joined
 from quorum.archive.reader.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
 from quorum.archive.reader.row_groups import FOOTER_BYTES, Part, RowFilter, in_batches
 from quorum.archive.reader.rows import Rows, constant, series_code
 from quorum.connectors.store.cache import SMALL_BYTES
+from quorum.market.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
 from quorum.schemas.currencies import may_be_negative
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import BAD_DEPTH

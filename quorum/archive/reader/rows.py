@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from quorum.agents.common.frame import BAR, Depths, Floats, Ints, joined_depth
+from quorum.market.frame import BAR, Depths, Floats, Ints, joined_depth
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.fields import MAX_INSTRUMENTS
 
@@ -22,7 +22,7 @@ IntOrInts = TypeVar("IntOrInts", int, Ints)
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """Columns of equal length, as in `agents.common.frame.Frame`. Rows of one source are sorted by `observed_at`."""
+    """Columns of equal length, as in `market.frame.Frame`. Rows of one source are sorted by `observed_at`."""
 
     kind: Ints
     instrument: Ints

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.archive.column_checks import CHECKS, faults
 from quorum.archive.layout import by_value
 from quorum.archive.reader.files import SourceFile, parts
 from quorum.connectors.files import lazy_compute as pc
+from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

@@ -10,10 +10,10 @@ from dataclasses import replace
 
 import numpy as np
 
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import BAR
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.rows import Rows, concat, in_order, pop_before
+from quorum.market.calendar import calendars
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 

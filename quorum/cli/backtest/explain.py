@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorum.reports.luck.verdict import Verdict
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
-    from quorum.streams.lake.session import Session
+    from quorum.streams.workers.lake.session import Session
 
 BAR_CHARS = 10
 _BY = typer.Option(
@@ -81,7 +81,7 @@ def explain(
     """
     from quorum.reports.pages.choice import read_choice
     from quorum.storage.rundir import BOOK
-    from quorum.streams.lake.source import open_source
+    from quorum.streams.workers.lake.source import open_source
 
     folder, session = ctx.with_resource(open_source(source, book))
     if session:

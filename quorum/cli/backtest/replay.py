@@ -168,7 +168,7 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
     from quorum.replay.progress import replay_progress
     from quorum.storage.rundir import newest_run
     from quorum.streams.rehearsal.run import rehearse
-    from quorum.streams.shutdown import stop_on_signal
+    from quorum.streams.supervisor.shutdown import stop_on_signal
 
     kafka = cluster()
     with stop_on_signal() as stopping, replay_progress() as on_progress:
@@ -230,7 +230,7 @@ def audit(
     from quorum.replay.audit.run import audit as repeat
     from quorum.replay.audit.software import compare_software
     from quorum.storage.rundir import open_run
-    from quorum.streams.lake.source import is_lake, open_source
+    from quorum.streams.workers.lake.source import is_lake, open_source
 
     if is_lake(run):
         refuse_options(ctx, "a lake, whose journal has the market data", "archive", "archive_changed")

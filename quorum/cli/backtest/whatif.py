@@ -30,7 +30,7 @@ from quorum.storage.book.files import named_code, require_checked
 from quorum.storage.book.overrides import assignments
 from quorum.storage.rundir import RunDir
 from quorum.strategies.runtime import UntrustedError, check_code
-from quorum.streams.lake.source import open_source
+from quorum.streams.workers.lake.source import open_source
 
 
 class Original(NamedTuple):

@@ -76,7 +76,7 @@ def why(
 
     Example: quorum why btc.yaml --at 2024-01-03T12:00
     """
-    from quorum.streams.lake.source import is_lake, open_source
+    from quorum.streams.workers.lake.source import is_lake, open_source
 
     if not is_lake(source or target):
         refuse_options(ctx, "anything but a session in a lake", "book")

@@ -44,9 +44,9 @@ def list_() -> None:
 
     Example: quorum strategy list
     """
-    from quorum.agents import indicators
-    from quorum.agents.series.define import Definition
-    from quorum.agents.series.parameters import settings_of
+    from quorum import indicators
+    from quorum.series.define import Definition
+    from quorum.series.parameters import settings_of
     from quorum.strategies.host.loading import load_file, rule_in
     from quorum.strategies.library import library
 

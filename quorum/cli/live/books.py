@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
     from quorum.schemas.events.control import Command
-    from quorum.streams.event_log import EventLog
-    from quorum.streams.journal.registry import Registry
     from quorum.streams.ops.changes import Start
+    from quorum.streams.transports.event_log import EventLog
+    from quorum.streams.workers.sequencer.registry import Registry
 
 FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to start or change.")
 commands = typer.Typer(
@@ -61,11 +61,11 @@ def apply(
     """
     from quorum.cli.live.book_files import load_live_book
     from quorum.storage.book.files import trust_books
-    from quorum.streams.hosting.book_conflicts import remember_kafka
-    from quorum.streams.hosting.recovery import lost_books, starts_of
-    from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
     from quorum.streams.ops.change_preview import changed_limits
     from quorum.streams.ops.changes import change_request
+    from quorum.streams.supervisor.hosting.book_conflicts import remember_kafka
+    from quorum.streams.supervisor.hosting.recovery import lost_books, starts_of
+    from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, loaded_registry
 
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
@@ -175,8 +175,8 @@ def backup(
 
     Example: quorum books backup btc --out /mnt/backup/btc
     """
-    from quorum.streams.embedded.backup import back_up
-    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.transports.embedded.backup import back_up
+    from quorum.streams.transports.embedded.log import EmbeddedLog
 
     store = EmbeddedLog.of(book).store
     if not store.exists:
@@ -197,11 +197,11 @@ def export(
     Example: quorum books export btc --out runs/live && quorum audit runs/live
     """
     from quorum.storage.rundir import new_run
-    from quorum.streams.journal.registry import loaded_registry
     from quorum.streams.ops.export import export as write
+    from quorum.streams.workers.sequencer.registry import loaded_registry
 
     if lake:
-        from quorum.streams.lake.session import read_session
+        from quorum.streams.workers.lake.session import read_session
 
         with new_run(out) as folder:
             session = read_session(lake, book, folder)
@@ -226,9 +226,9 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
 
     Example: quorum books retire btc --reason "replaced by btc-2"
     """
-    from quorum.agents.common.changes import retirement_refusal
+    from quorum.agents.policy.setting_changes import retirement_refusal
     from quorum.agents.running import outstanding_in
-    from quorum.streams.hosting.book_conflicts import release_accounts
+    from quorum.streams.supervisor.hosting.book_conflicts import release_accounts
 
     desk = running_desk(book)
     if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
@@ -254,10 +254,10 @@ def rename(
     import msgspec
 
     from quorum.schemas.book.parse import parse_book
-    from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.hosting.book_conflicts import remember_kafka
-    from quorum.streams.journal.registry import loaded_registry
     from quorum.streams.ops.changes import change_request
+    from quorum.streams.supervisor.hosting.book_conflicts import remember_kafka
+    from quorum.streams.transports.embedded.log import EmbeddedLog
+    from quorum.streams.workers.sequencer.registry import loaded_registry
 
     event_log = log_of(book)
     if isinstance(event_log, EmbeddedLog):
@@ -287,9 +287,9 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     sent. Raises BookError if a book cannot be applied.
     """
     from quorum.reports.state import MONEY_WORDS, kind_of_money
-    from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.hosting.book_conflicts import check_admissible
     from quorum.streams.ops.change_preview import effects
+    from quorum.streams.supervisor.hosting.book_conflicts import check_admissible
+    from quorum.streams.transports.embedded.log import EmbeddedLog
 
     check_admissible(event_log, registry, books)
     running = {book.name: book for book in registry.books}
@@ -318,7 +318,7 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
 
     Settings that were changed while a book ran are kept, and are listed as differing from its file. Nothing is sent.
     """
-    from quorum.agents.common.changes import differences
+    from quorum.agents.policy.setting_changes import differences
 
     lost = {start.book.name for start in starts if start.is_recovered}
     changed = changes_of(event_log, registry, [start.book for start in starts], lost)

@@ -12,8 +12,8 @@ from quorum.cli.serve import announce
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
-from quorum.streams.hosting.process import Process
-from quorum.streams.monitoring.pages import LOCAL
+from quorum.streams.supervisor.hosting.process import Process
+from quorum.streams.supervisor.monitoring.pages import LOCAL
 
 if TYPE_CHECKING:
     from quorum.api.served_books import Sources
@@ -29,7 +29,7 @@ def add_feeds(
     """Add the feeds of a file and those that the books imply; see `FeedPlan`. Raises FeedError if one cannot start."""
     from quorum.connectors.feeds.from_instruments import TEST_VENUE, unfed
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
-    from quorum.streams.processing.book_feeds import FeedPlan
+    from quorum.streams.workers.feeds.book_feeds import FeedPlan
 
     given = load_feeds(file) if file else {}
     process.hide(secret for settings in given.values() for secret in secrets_of(settings))

@@ -22,8 +22,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
-from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.ops.book_view import BookView, trade_of
+from quorum.streams.workers.sequencer.registry import loaded_registry
 
 if TYPE_CHECKING:
     from quorum.cli.lessons import History

@@ -16,10 +16,10 @@ from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.streams.journal.registry import LOST_SETTINGS
 from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import BookStatus, age_text, breakers_of, status_of
+from quorum.streams.workers.sequencer.registry import LOST_SETTINGS
 
 _EFFECTS = {
     "stop": ("takes no new risk", "bold red"),

@@ -47,10 +47,18 @@ def acl(
     """
     from msgspec import to_builtins
 
-    from quorum.streams.kafka.acl import change, command_lines, compare, difference_lines, rules, table_lines, users_of
-    from quorum.streams.kafka.admin import create_topics
-    from quorum.streams.kafka.cluster import Cluster
-    from quorum.streams.kafka.topic_rules import all_planned, creation_commands
+    from quorum.streams.transports.kafka.acl import (
+        change,
+        command_lines,
+        compare,
+        difference_lines,
+        rules,
+        table_lines,
+        users_of,
+    )
+    from quorum.streams.transports.kafka.admin import create_topics
+    from quorum.streams.transports.kafka.cluster import Cluster
+    from quorum.streams.transports.kafka.topic_rules import all_planned, creation_commands
 
     users, kafka = users_of(user or []), cluster()
     if print_topics:

@@ -87,7 +87,7 @@ def _pair(path: Path) -> None:
 def _show_routes(path: Path, book: str) -> None:
     from quorum.connectors.alerts.routes import load_routes
     from quorum.schemas.events.notices import NoticeKind, Severity
-    from quorum.streams.alerts.outbox import notice_of
+    from quorum.streams.workers.alerts.outbox import notice_of
 
     routes, now = load_routes(path), time.time_ns()
     rows = []
@@ -105,7 +105,7 @@ def _send_test(path: Path, channel: str) -> None:
     from quorum.connectors.alerts.message import message_of
     from quorum.connectors.alerts.routes import load_routes
     from quorum.connectors.alerts.transports import in_time
-    from quorum.streams.alerts.outbox import notice_of
+    from quorum.streams.workers.alerts.outbox import notice_of
 
     routes, now, failed = load_routes(path), time.time_ns(), False
     notice = notice_of(f"test/{now}", "other", "warning", "This is a test of the channel. Nothing is wrong.", at=now)

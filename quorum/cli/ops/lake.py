@@ -20,7 +20,7 @@ from quorum.storage.time_span import parse_time
 if TYPE_CHECKING:
     from quorum.archive.lake.chains import Partition
     from quorum.connectors.store.protocol import Store
-    from quorum.streams.kafka.settings import Kafka
+    from quorum.streams.transports.kafka.settings import Kafka
 
 NOT_SHOWN = (
     "This cannot detect that the newest segments were removed together with their head: save the heads elsewhere "
@@ -102,7 +102,7 @@ def status(lake: Lake, topics: Topics = None) -> None:
 
 def _compare_with_kafka(store: Store, chains: Sequence[Partition]) -> None:
     from quorum.display.formats import moment
-    from quorum.streams.lake.backlog import backlogs
+    from quorum.streams.workers.lake.backlog import backlogs
 
     found = backlogs(cluster(), store, chains)
     if not found:
@@ -276,8 +276,8 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
     from quorum.display.console import counted_progress
     from quorum.display.formats import moment
     from quorum.schemas.topics import JOURNAL
-    from quorum.streams.kafka.reading import newest_position
-    from quorum.streams.lake.restore import restore as write
+    from quorum.streams.transports.kafka.reading import newest_position
+    from quorum.streams.workers.lake.restore import restore as write
 
     with interruptible("repeat the command to resume"), counted_progress("restoring") as progress:
         done = write(kafka, open_store(lake), topics, progress)
@@ -297,7 +297,7 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
 def _complete_fills(kafka: Kafka) -> bool:
     """Complete `fills` from the journal, and return whether any book is concerned."""
     from quorum.display.console import counted_progress
-    from quorum.streams.lake.fills import complete_fills
+    from quorum.streams.workers.lake.fills import complete_fills
 
     advice = "resume with `quorum ops lake restore --topic fills`, without the lake"
     with interruptible(advice), counted_progress("completing fills") as progress:
@@ -340,11 +340,11 @@ def postgres(
       quorum ops lake postgres postgresql://quorum@localhost/trading
       quorum ops lake postgres dbname=trading out/demo/run
     """
-    from quorum.streams.postgres.database import connect
+    from quorum.streams.workers.postgres.database import connect
 
     if runs:
         from quorum.storage.rundir import open_run
-        from quorum.streams.postgres.tables import project_run
+        from quorum.streams.workers.postgres.tables import project_run
 
         refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")
         for run in runs:
@@ -354,9 +354,9 @@ def postgres(
                 say(project_run(connection, run))
         return
 
-    from quorum.streams.monitoring import logs
-    from quorum.streams.postgres.projector import Projector, follow
-    from quorum.streams.shutdown import stop_on_signal
+    from quorum.streams.supervisor.monitoring import logs
+    from quorum.streams.supervisor.shutdown import stop_on_signal
+    from quorum.streams.workers.postgres.projector import Projector, follow
 
     kafka = cluster()
     if once or rebuild:

@@ -60,7 +60,7 @@ def certify(
     from quorum.connectors.venues.adapter_choice import instruments_at, open_venue
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.live_executor import require_safe
+    from quorum.streams.workers.executor.live_executor import require_safe
     from quorum.testkit.certify import Checklist, Recorded
 
     book = inspect_book(path, overrides)

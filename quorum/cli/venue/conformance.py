@@ -20,7 +20,7 @@ from quorum.display.output import printable
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.streams.kafka.settings import Kafka
+    from quorum.streams.transports.kafka.settings import Kafka
     from quorum.testkit.conformance.requirements import Finding
 
 SHOWN_BREACHES = 5

@@ -19,8 +19,8 @@ from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
-    from quorum.streams.event_log import EventLog
-    from quorum.streams.executor.driver import Log
+    from quorum.streams.transports.event_log import EventLog
+    from quorum.streams.workers.executor.driver import Log
 
 
 def check(
@@ -66,7 +66,7 @@ def check(
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.account_checks import check_account
+    from quorum.streams.workers.executor.account_checks import check_account
 
     if missed_trades:
         refuse_options(ctx, "--missed-trades", "reconcile", "cannot_withdraw")
@@ -91,8 +91,8 @@ def check(
 def _running(ctx: typer.Context, which: str, venue: str, overrides: Overrides) -> tuple[Book, Book, str, EventLog]:
     """Return the book that was named, its running version, the account's name and the log."""
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.account_checks import disagreement
-    from quorum.streams.journal.registry import loaded_registry
+    from quorum.streams.workers.executor.account_checks import disagreement
+    from quorum.streams.workers.sequencer.registry import loaded_registry
 
     from_file = inspect_book(Path(which), overrides) if "." in which else None
     if from_file is None:
@@ -112,7 +112,7 @@ def _book_missed(book: Book, name: str, url: str, event_log: EventLog, statement
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.schemas.events.execution import OrderFilled
-    from quorum.streams.executor.missed_trades import read_statement, records_of
+    from quorum.streams.workers.executor.missed_trades import read_statement, records_of
 
     trades, account, is_confirmed = read_statement(statement), book.accounts[name], confirm == book.name
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
@@ -138,14 +138,14 @@ def _book_missed(book: Book, name: str, url: str, event_log: EventLog, statement
 def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[Log]:
     """Become the only writer of an account's fills: by the folder's lock, or on Kafka by fencing off the executor."""
     from quorum.connectors.venues.credentials import credentials_of, signing_secret
-    from quorum.streams.embedded.executor import DriverLog
-    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.transports.embedded.executor import DriverLog
+    from quorum.streams.transports.embedded.log import EmbeddedLog
 
     if isinstance(event_log, EmbeddedLog):
         with event_log.store.owned():
             yield DriverLog(event_log.store, time.time_ns, name)
         return
-    from quorum.streams.executor.topics import FencedLog, require_current_secret
+    from quorum.streams.workers.executor.topics import FencedLog, require_current_secret
 
     kafka, secret = cluster(), signing_secret(book.accounts[name], credentials_of(book.accounts[name]))
     require_current_secret(kafka, book.name, name, secret)
@@ -155,7 +155,7 @@ def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[Log]:
 def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: Overrides) -> None:
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
-    from quorum.streams.executor.account_checks import reconciliation
+    from quorum.streams.workers.executor.account_checks import reconciliation
 
     book, running, name, event_log = _running(ctx, which, venue, overrides)
     account = book.accounts[name]

@@ -7,9 +7,9 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import FINEST_TICK
 from quorum.connectors.models.prompts import WITH_RESULTS
 from quorum.display.formats import in_full, moment, span
+from quorum.ledger.money import FINEST_TICK
 from quorum.reports.explain.checks import describe_check
 from quorum.reports.explain.describe import (
     describe,

@@ -14,9 +14,9 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import calendar_of
-from quorum.agents.common.rejections import RETRY_S, When, proposed_again
+from quorum.agents.policy.rejections import RETRY_S, When, proposed_again
 from quorum.display.formats import moment, span
+from quorum.market.calendar import calendar_of
 from quorum.reports.explain.checks import checks_of, findings, is_remainder
 from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
 from quorum.reports.state import BookState, InstrumentState

@@ -10,7 +10,7 @@ from typing import Literal
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.reports.luck.sharpe import NORMAL
 from quorum.reports.measures.bootstrap import SAMPLES, Resamples, resampled_means
 

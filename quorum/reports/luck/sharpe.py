@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 
 NORMAL = NormalDist()
 

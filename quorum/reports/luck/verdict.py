@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.reports.luck import selection, sharpe
 from quorum.reports.luck.selection import NOISE
 from quorum.reports.luck.sharpe import Record

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
+from quorum.market.frame import Floats, Ints
 
 SAMPLES = 2000
 SAMPLES_AT_ONCE = 25

@@ -14,8 +14,8 @@ from statistics import fmean
 import msgspec
 import numpy as np
 
-from quorum.agents.common.accuracy import BINS
-from quorum.agents.common.frame import Floats
+from quorum.agents.state.accuracy import BINS
+from quorum.market.frame import Floats
 
 DIGITS = 6
 

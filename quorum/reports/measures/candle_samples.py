@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame
+from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame
 from quorum.reports.candles import Candles, Shares, candle_of
 from quorum.reports.measures.instrument_rows import run_starts
 from quorum.schemas.base import NS_PER_S

@@ -10,7 +10,7 @@ from math import sqrt
 
 import numpy as np
 
-from quorum.agents.common.frame import Ints
+from quorum.market.frame import Ints
 
 Z_95 = 1.959964
 

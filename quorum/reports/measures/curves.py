@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.rates import Rates
-from quorum.agents.common.rejections import MAX_LAG_NS
+from quorum.agents.policy.rejections import MAX_LAG_NS
+from quorum.ledger.rates import Rates
+from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument

@@ -13,9 +13,9 @@ from statistics import fmean
 
 import msgspec
 
-from quorum.agents.common.money import plain, quantize
-from quorum.agents.common.sizing import SCALINGS
+from quorum.agents.policy.sizing import SCALINGS
 from quorum.agents.state.voting import takes_side
+from quorum.ledger.money import plain, quantize
 from quorum.reports.explain.reasons import is_limit
 from quorum.reports.measures.calibration import Calibration
 from quorum.schemas.base import E, Event

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, subtract, total
-from quorum.agents.common.rates import Rates, converted
+from quorum.ledger.money import ZERO, add, exact, magnitude, multiply, subtract, total
+from quorum.ledger.rates import Rates, converted
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import Curve, exchange_rates
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.schemas.base import NS_PER_MIN

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.rates import Rates
+from quorum.ledger.rates import Rates
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import exchange_rates
 from quorum.reports.measures.trades import Booked
 from quorum.schemas.book.book import Book

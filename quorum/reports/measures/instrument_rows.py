@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents.common.frame import Ints
+from quorum.market.frame import Ints
 
 
 class ByInstrument:

@@ -10,12 +10,12 @@ from math import gcd
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Ints, Row
-from quorum.agents.common.periods import BY_TIME, START, WEEK_S, bar_periods
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import FROM_BARS
 from quorum.agents.ingestion.prices import record_row
+from quorum.market.bars import LATE_BAR_S
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Ints, Row
+from quorum.market.periods import BY_TIME, START, WEEK_S, bar_periods
 from quorum.reports.measures.instrument_rows import ByInstrument, run_starts
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
 from quorum.display.formats import Unit
+from quorum.market.frame import Floats
 from quorum.reports.measures.curves import Curve, Drawdown, above_cash, deepest_drawdown
 from quorum.reports.measures.trades import Activity
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S

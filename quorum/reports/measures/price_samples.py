@@ -13,9 +13,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.common.bars import BAR_POLL_NS
-from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame, Ints
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.bars import BAR_POLL_NS
+from quorum.market.frame import BAR, QUOTE, Floats, Frame, Ints
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import spread_times
 from quorum.reports.measures.instrument_rows import ByInstrument

@@ -11,8 +11,8 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.common.scorecards import REGIMES, TIMEFRAMES, profit_factor, timeframe_index
+from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES, profit_factor, timeframe_index
+from quorum.market.frame import Floats
 from quorum.reports.measures.calibration import DIGITS, Calibration, calibration_of
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MS

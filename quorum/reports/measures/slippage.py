@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, exact
 from quorum.display import formats
+from quorum.ledger.money import ZERO, exact
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 

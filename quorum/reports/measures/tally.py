@@ -15,7 +15,7 @@ from operator import attrgetter
 from types import MethodType
 from typing import Any, get_args
 
-from quorum.agents.common.money import CONTEXT
+from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import LINKS, Reason
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.decisions import Decisions

@@ -17,13 +17,13 @@ from typing import Literal, NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.actions import DELISTED, in_new_shares, per_new_share, restated
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.money import ONE, ZERO, divide, exact
-from quorum.agents.common.position import OpenTrade
-from quorum.agents.common.rates import Rates, currency_gain, unrealised_pnl
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.common.triggers import level_of
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.corporate_actions import DELISTED, in_new_shares, per_new_share, restated
+from quorum.ledger.money import ONE, ZERO, divide, exact
+from quorum.ledger.position import OpenTrade
+from quorum.ledger.rates import Rates, currency_gain, unrealised_pnl
+from quorum.ledger.triggers import level_of
+from quorum.market.frame import Floats, Ints
 from quorum.reports.explain.evidence import Reason
 from quorum.reports.measures.slippage import Slippage
 from quorum.schemas.base import NS_PER_MS

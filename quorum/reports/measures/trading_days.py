@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.calendar import SATURDAY, Calendar, calendars, weekday_of
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.calendar import SATURDAY, Calendar, calendars, weekday_of
+from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import money_of

@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.money import subtract
-from quorum.agents.common.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
-from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
+from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
+from quorum.agents.policy.sizing import SCALINGS
 from quorum.display.formats import iso, moment
+from quorum.ledger.money import subtract
 from quorum.reports.explain.reasons import because
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.surprises import Surprises

@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
 from quorum.archive.instruments.definition import value_of
 from quorum.archive.instruments.names import of_instrument
 from quorum.display import formats
+from quorum.ledger.rates import MAX_RATE_AGE_NS, Rates
+from quorum.market.bars import LATE_BAR_S
+from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.routine import FREE_SHORTS
 from quorum.reports.measures.trading_watch import Holdings, TradingWatch

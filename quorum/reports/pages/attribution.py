@@ -15,10 +15,10 @@ from math import ceil, floor
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
-from quorum.agents.common.rates import currency_gain
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import CENT, CONTEXT, ZERO, exact, total
+from quorum.ledger.rates import currency_gain
+from quorum.market.frame import Floats, Ints
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.trades import NO_VOTE, NOT_LOGGED, RoundTrip

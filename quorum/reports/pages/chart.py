@@ -10,9 +10,9 @@ from typing import cast
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import WEEK_S
-from quorum.agents.common.rates import Rates
+from quorum.ledger.rates import Rates
+from quorum.market.frame import Floats, Ints
+from quorum.market.periods import WEEK_S
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.candle_samples import CandleSampler

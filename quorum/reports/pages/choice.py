@@ -15,9 +15,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.verdict import Verdict, judge
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, ranked

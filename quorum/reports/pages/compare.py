@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.changes import differences
-from quorum.agents.common.money import CONTEXT
+from quorum.agents.policy.setting_changes import differences
 from quorum.display.formats import parse_iso
+from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.metrics import SHOWN_METRICS

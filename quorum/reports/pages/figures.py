@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
+from quorum.market.frame import Floats, Ints
 from quorum.schemas.book.parse import Scalar
 
 LineKind = Literal["line", "dashed", "dotted"]

@@ -13,7 +13,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.common.money import CONTEXT
+from quorum.ledger.money import CONTEXT
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.tally import Tally

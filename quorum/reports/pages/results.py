@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.common.frame import Floats
 from quorum.display.formats import iso, parse_iso
+from quorum.market.frame import Floats
 from quorum.reports.measures import assumptions, caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord

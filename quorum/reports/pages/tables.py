@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.money import CONTEXT, plain
+from quorum.ledger.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
 from quorum.reports.measures.trades import Fill, RoundTrip, Trading
 from quorum.schemas.base import NS_PER_S

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.display.formats import measured, moment, number, parse_iso, percent, span
+from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.verdict import Finding
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.curves import monthly_returns

@@ -13,8 +13,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.money import CONTEXT
 from quorum.display import formats
+from quorum.ledger.money import CONTEXT
 from quorum.reports.measures.assumptions import FEW_DAYS
 from quorum.reports.pages.run_report import templates, without_section
 from quorum.schemas.codec import UNREADABLE

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.reports.measures.trades import Fill
 from quorum.reports.pages.attribution import Attribution
 from quorum.reports.pages.results import Results

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
+from quorum.market.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
 from quorum.reports.candles import Candles, Shares, joined
 from quorum.reports.timeframes import Timeframe
 from quorum.runtime.thread_priority import give_way

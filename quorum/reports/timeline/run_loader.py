@@ -13,11 +13,11 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import TRADE, WIDTH, Frame, Ints
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.ingestion.indicators import bars_needed
+from quorum.agents.state.snapshot import NEVER
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.archive import Input, open_archive
+from quorum.market.frame import TRADE, WIDTH, Frame, Ints
 from quorum.reports.timeline.timeline import Timeline, seq_of
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event

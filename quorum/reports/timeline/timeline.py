@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Floats, Frame, Ints
-from quorum.agents.common.money import add, plain, subtract
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import add, plain, subtract
+from quorum.market.frame import Floats, Frame, Ints
 from quorum.reports.candles import Curve
 from quorum.reports.projection import Projection
 from quorum.reports.state import BookState

@@ -9,14 +9,14 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from quorum.agents.breakers.windows import fall_pct
-from quorum.agents.common.actions import with_levels
-from quorum.agents.common.bars import grace_ns
-from quorum.agents.common.calendar import Clock, clocks
-from quorum.agents.common.changes import permitted, surviving
-from quorum.agents.common.margin import Holding, liquidation_price
-from quorum.agents.common.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
-from quorum.agents.common.rates import Rates, converted, unrealised_pnl
+from quorum.agents.policy.setting_changes import permitted, surviving
 from quorum.agents.state.voting import is_voided, voting_setup
+from quorum.ledger.corporate_actions import with_levels
+from quorum.ledger.margin import Holding, liquidation_price
+from quorum.ledger.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
+from quorum.ledger.rates import Rates, converted, unrealised_pnl
+from quorum.market.bars import grace_ns
+from quorum.market.calendar import Clock, clocks
 from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import Projection
 from quorum.reports.state import BookState, InstrumentState, Margin, OpenQuestion, QuestionEnd

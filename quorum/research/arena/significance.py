@@ -12,7 +12,7 @@ from math import sqrt
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
+from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.selection import NOISE
 from quorum.reports.luck.sharpe import NORMAL, independent_periods
 from quorum.reports.luck.verdict import LEVEL

@@ -20,9 +20,9 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CENT, COST_STEP, add, divide, multiply, plain, quantize, subtract, total
 from quorum.agents.consensus.screen import ends_question
 from quorum.archive.reader.files import Place
+from quorum.ledger.money import CENT, COST_STEP, add, divide, multiply, plain, quantize, subtract, total
 from quorum.replay.backtest import backtest
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
 from quorum.replay.cassette.sweep_verdicts import SharedGateway

@@ -16,10 +16,10 @@ from typing import Literal
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.common.money import CENT, ZERO, quantize, subtract, total
 from quorum.archive.reader.files import Place
 from quorum.display.choices import one_of
+from quorum.ledger.money import CENT, ZERO, quantize, subtract, total
+from quorum.market.frame import Floats
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.luck.verdict import MIN_TRADES
 from quorum.reports.measures.bootstrap import sum_interval

@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Ints
 from quorum.archive.reader.archive import NoMarketDataError, open_archive
+from quorum.market.frame import Ints
 from quorum.research.experiments.matrix_schema import WalkForward
 from quorum.research.experiments.plan import BookFile, Plan, Window
 from quorum.research.splits import Leg, Split, combinatorial_paths, combinatorial_splits, walk_forward

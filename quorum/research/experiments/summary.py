@@ -13,8 +13,8 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Floats
 from quorum.display.formats import day, number, parse_iso, percent
+from quorum.market.frame import Floats
 from quorum.reports.luck import verdict
 from quorum.reports.luck.verdict import Verdict
 from quorum.reports.measures.caveats import of_intervals

@@ -19,10 +19,10 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.position import OpenTrade
 from quorum.agents.consensus.prompt import instruction_of
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.ledger.position import OpenTrade
+from quorum.market.frame import Floats, Ints
 from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.find_questions import Span, asked_outside, check_answered, record_span
 from quorum.replay.cassette.gateway import parameters_of

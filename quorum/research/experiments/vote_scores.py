@@ -12,8 +12,8 @@ from math import prod
 
 import numpy as np
 
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import QUOTE, Floats, Frame, Ints
+from quorum.market.calendar import calendars
+from quorum.market.frame import QUOTE, Floats, Frame, Ints
 from quorum.reports.measures.sweep_outcomes import VoteDay, Votes
 from quorum.research.experiments.sweep import SweepLog
 from quorum.schemas.base import NS_PER_DAY, Event

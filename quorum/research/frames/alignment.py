@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Ints, Published
-from quorum.agents.common.sizing import MAX_LEVERAGE
 from quorum.agents.goals.sizer import largest_size
+from quorum.agents.policy.sizing import MAX_LEVERAGE
 from quorum.archive.column_checks import Mask
+from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints, Published
 from quorum.research.frames.bars import ImportedBars
 from quorum.research.frames.cells import Cells, Names
 from quorum.research.frames.foresight import implausible_correlation

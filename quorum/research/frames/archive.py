@@ -13,12 +13,12 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.archive.importers.column_names import fields_among, plain
 from quorum.archive.importers.series import with_ids
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import SYMBOL
 from quorum.archive.layout import encoded_rows, source_digest
+from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.research.books import BookLike
 from quorum.research.frames.alignment import Timeline
 from quorum.research.frames.bars import folder_for, imported, new_archive

@@ -18,8 +18,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from pyarrow import feather
 
-from quorum.agents.common.calendar import SUNDAY, weekday_of
-from quorum.agents.common.frame import Frame
 from quorum.archive.importers.column_mapping import CLOCK
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import ROW
@@ -30,6 +28,8 @@ from quorum.archive.instruments import catalog
 from quorum.archive.layout import encoded_rows
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.strict_yaml import parse_yaml
+from quorum.market.calendar import SUNDAY, weekday_of
+from quorum.market.frame import Frame
 from quorum.research.experiments.sweep import archive_settings
 from quorum.research.frames.tables import Labels
 from quorum.schemas.base import NS_PER_DAY

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Ints
 from quorum.archive.column_checks import Mask
+from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints
 from quorum.research.frames.tables import Labels, array_of, fields_of, is_pandas, table_of
 from quorum.schemas.base import base_of
 from quorum.schemas.errors import BookError

@@ -6,7 +6,7 @@ from math import sqrt
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 
 MOST_CORRELATION = 0.25
 """A forecast with this correlation is right five times in eight. Real ones of prices stay far below that."""

@@ -11,8 +11,8 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, exact, plain
 from quorum.agents.desk import Desk
+from quorum.ledger.money import ZERO, exact, plain
 from quorum.research.gap.session import ORDER_KIND, Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged

@@ -14,8 +14,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.archive.reader.files import Place
+from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.research.gap.account import Account, Changed, changes
 from quorum.research.gap.host import Host
 from quorum.research.gap.incidents import Incident, incidents

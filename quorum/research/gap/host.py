@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from quorum.agents.commands import manual_trades
 from quorum.agents.commands.dispatch import is_allowed
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import begin
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, OUTPUTS, TARGETS_RANK

@@ -9,8 +9,8 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.goals.missed import MISSED
+from quorum.market.frame import BAR, Frame
 from quorum.research.gap.session import Session
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.control import BacklogFound

@@ -13,11 +13,11 @@ from operator import attrgetter
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, Frame
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.voters import offline_voters
+from quorum.market.frame import BAR, Frame
 from quorum.replay.cassette.gateway import answered, as_answer_to, failed
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.engine import RANK_OF

@@ -13,8 +13,8 @@ from typing import Generic, NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import BAR, Frame, Ints
 from quorum.archive.reader.event_reader import RANKS
+from quorum.market.frame import BAR, Frame, Ints
 from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
 from quorum.schemas.base import E, Event

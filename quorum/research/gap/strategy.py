@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import E, Event
 from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.strategies.host.errors import for_topic

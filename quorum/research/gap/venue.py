@@ -7,9 +7,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.common.money import ZERO, plain, price_step, quantize
-from quorum.agents.common.order import PROTECTIVE
+from quorum.ledger.money import ZERO, plain, price_step, quantize
+from quorum.ledger.order_states import PROTECTIVE
+from quorum.market.frame import Frame
 from quorum.replay.engine import FILLS_RANK
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.instrument_orders import WOULD_TAKE, Listing

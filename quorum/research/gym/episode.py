@@ -17,16 +17,14 @@ import numpy as np
 from gymnasium import spaces
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import splits_among, without_splits
-from quorum.agents.common.frame import Floats, Frame
-from quorum.agents.common.money import CONTEXT
-from quorum.agents.common.position import sign
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.bar_tables import BarTable
-from quorum.agents.series import bars as b
-from quorum.agents.series.define import Bar, rule
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.ledger.corporate_actions import splits_among, without_splits
+from quorum.ledger.money import CONTEXT
+from quorum.ledger.position import sign
+from quorum.market.frame import Floats, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.settings import Sources
 from quorum.reports.measures.trading_watch import TradingWatch
@@ -38,6 +36,8 @@ from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVett
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.series import bars as b
+from quorum.series.define import Bar, rule
 from quorum.storage.log import NoLog
 from quorum.strategies.host.host import Host
 

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, get_args
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.luck.sharpe import NORMAL

@@ -5,9 +5,9 @@ from __future__ import annotations
 from math import copysign, floor, inf
 from typing import NamedTuple
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.risk.cash import FULLY_INVESTED
 from quorum.display.formats import iso
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.trading_watch import IDLE_SHARE, Stop
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Market

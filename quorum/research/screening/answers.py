@@ -10,11 +10,11 @@ from typing import Any
 import numpy as np
 
 from quorum.agents.goals.sizer import largest_size
-from quorum.agents.series.define import FLAT, REMOVE, Want
-from quorum.agents.series.streaming import Bars
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Action, Market
 from quorum.schemas.book.book import Book
+from quorum.series.define import FLAT, REMOVE, Want
+from quorum.series.streaming import Bars
 from quorum.strategies.columns.answers import Answer
 from quorum.strategies.columns.names import FLAGS
 from quorum.strategies.host.columns import after_flags

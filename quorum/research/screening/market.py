@@ -10,19 +10,19 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Frame, Ints
-from quorum.agents.common.money import CONTEXT
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import record_action
-from quorum.agents.series.dates import bars_of
-from quorum.agents.series.define import Bar
 from quorum.agents.skipping import are_regular_bars, starts_of
+from quorum.ledger.money import CONTEXT
+from quorum.market.frame import EVERY_INSTRUMENT, Floats, Frame, Ints
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.series.dates import bars_of
+from quorum.series.define import Bar
 
 BARS_AT_ONCE = 16_384
 """Number of a rule's `Bar` objects that are in memory. Each takes about 400 bytes."""

@@ -10,17 +10,17 @@ from math import ceil, floor, inf, isfinite
 
 import numpy as np
 
-from quorum.agents.common.money import PRICE_DIGITS
-from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import retry_bars
 from quorum.agents.goals.adoption import SAME
-from quorum.agents.series.define import Want
+from quorum.agents.policy.rejections import retry_bars
+from quorum.ledger.money import PRICE_DIGITS
+from quorum.ledger.position import sign
 from quorum.replay.exchange.costs import usual_overrun_pct
 from quorum.research.screening.account import ROUNDING, Account, Terms, Traded, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.answers import Answers
 from quorum.research.screening.market import Action, Market
 from quorum.schemas.book.book import Book
+from quorum.series.define import Want
 
 Level = tuple[float | None, float | None]
 """A stop or a take-profit, as a price or else in percent of the entry's price."""

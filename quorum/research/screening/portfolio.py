@@ -11,8 +11,8 @@ from math import inf
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.common.rejections import retry_bars
+from quorum.agents.policy.rejections import retry_bars
+from quorum.market.frame import Floats
 from quorum.research.screening.account import ROUNDING, Account, Terms, Traded, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Action, Market

@@ -8,9 +8,8 @@ from typing import cast
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.desk import Desk
-from quorum.agents.series.portfolio import PortfolioDefinition
+from quorum.market.frame import Floats, Frame
 from quorum.replay.backtest import Data
 from quorum.research.screening import targets
 from quorum.research.screening.account import Traded
@@ -21,6 +20,7 @@ from quorum.research.screening.one_instrument import OneInstrument
 from quorum.research.screening.portfolio import Portfolio
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
+from quorum.series.portfolio import PortfolioDefinition
 from quorum.strategies.columns.answers import Answer
 from quorum.strategies.columns.rows import Table
 from quorum.strategies.host.columns import ALL, Columns

@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import WEEK_S
-from quorum.agents.series.portfolio import ROUNDING
+from quorum.market.frame import Floats, Ints
+from quorum.market.periods import WEEK_S
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Market
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.series.portfolio import ROUNDING
 
 
 class Targets(NamedTuple):

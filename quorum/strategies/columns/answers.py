@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.display.formats import day, moment
+from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_S
 from quorum.strategies.columns.names import FLAGS, FRACTIONS, LEVELS, POSITIONS, TERMS, VECTORBT, meant_by
 from quorum.strategies.columns.rows import Table

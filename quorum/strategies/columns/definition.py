@@ -8,8 +8,8 @@ from functools import cached_property
 from inspect import Parameter, signature
 from typing import Any, Literal
 
-from quorum.agents.series.define import Bar, Definition, Function, Series
-from quorum.agents.series.parameters import with_settings
+from quorum.series.define import Bar, Definition, Function, Series
+from quorum.series.parameters import with_settings
 
 OHLC = "open", "high", "low", "close"
 PRICES = *OHLC, "volume"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
+from quorum.market.frame import Floats, Ints
 from quorum.strategies.columns.answers import Answer, ColumnsError, label
 from quorum.strategies.columns.rows import Table
 

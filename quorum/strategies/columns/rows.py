@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import MONTH_S, WEEK_S, first_dates, period_of_bars
 from quorum.agents.desk import Desk
-from quorum.agents.series.bars import TIME
-from quorum.agents.series.dates import date_fields, trading_days
-from quorum.agents.series.graph import OWN, Input
-from quorum.agents.series.streaming import Bars, Indicators
+from quorum.market.frame import Floats, Ints
+from quorum.market.periods import MONTH_S, WEEK_S, first_dates, period_of_bars
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.schemas.zones import DAY_S
+from quorum.series.bars import TIME
+from quorum.series.dates import date_fields, trading_days
+from quorum.series.graph import OWN, Input
+from quorum.series.streaming import Bars, Indicators
 from quorum.strategies.columns.definition import DATES, OHLC, PRICES, ColumnsDefinition
 
 MAX_WARM_UP_BARS = 5_000

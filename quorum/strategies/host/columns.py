@@ -18,17 +18,17 @@ from warnings import catch_warnings
 
 import numpy as np
 
-from quorum.agents.common.frame import Frame, Ints
-from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.desk import Holding
-from quorum.agents.series.define import FLAT, LONG, SHORT, Bar, Want
-from quorum.agents.series.graph import Input
-from quorum.agents.series.portfolio import Day, PortfolioDefinition
+from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.trust import trusted_copy
+from quorum.market.frame import Frame, Ints
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.targets import Target
+from quorum.series.define import FLAT, LONG, SHORT, Bar, Want
+from quorum.series.graph import Input
+from quorum.series.portfolio import Day, PortfolioDefinition
 from quorum.strategies.columns.answers import Answer, ColumnsError, carried, looks_like_signals, signal_of, weights_of
 from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
 from quorum.strategies.columns.frames import Frames, library_of

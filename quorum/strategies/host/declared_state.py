@@ -19,10 +19,10 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
-from quorum.agents.series.graph import Input, is_record
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.trust import trust_folder
 from quorum.schemas.errors import BookError
+from quorum.series.graph import Input, is_record
 from quorum.strategies.host.errors import USER_MODULE
 from quorum.strategies.host.history import Histories
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from quorum.agents.series.graph import OWN, Input, Node
-from quorum.agents.series.streaming import Indicators, filled
+from quorum.series.graph import OWN, Input, Node
+from quorum.series.streaming import Indicators, filled
 from quorum.strategies.columns.definition import OHLC
 
 _OF_THE_BAR = "typical_price", "_vwap", "_balance"

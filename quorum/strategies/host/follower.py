@@ -15,10 +15,10 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.settings import strategy_of
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, HistoryGiven

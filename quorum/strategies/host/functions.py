@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from textwrap import dedent, indent
 from typing import cast
 
-from quorum.agents.series.define import Definition, Function, Series, rule
-from quorum.agents.series.portfolio import portfolio
 from quorum.schemas.errors import BookError
+from quorum.series.define import Definition, Function, Series, rule
+from quorum.series.portfolio import portfolio
 from quorum.strategies.columns.definition import ColumnsDefinition, columns
 
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.series.define import Bar
+from quorum.market.frame import Floats
+from quorum.series.define import Bar
 
 COLUMNS = "open", "high", "low", "close", "volume", "time"
 

@@ -6,12 +6,12 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
-from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import is_delisted
-from quorum.agents.series.define import Definition
-from quorum.agents.series.streaming import Bars
+from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.schemas.base import Event
+from quorum.series.define import Definition
+from quorum.series.streaming import Bars
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.loading import Load, load_file, load_strategy
 from quorum.strategies.host.moments import Closed

@@ -16,24 +16,24 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.money import CONTEXT
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import tone
-from quorum.agents.series.dates import BarMaker, candle_of
-from quorum.agents.series.define import Bar, Definition, Position, Series, across
-from quorum.agents.series.define import series as published_series
-from quorum.agents.series.dividends import Reinvested
-from quorum.agents.series.graph import ALL, OWN, Graph, Input
-from quorum.agents.series.parameters import with_settings
-from quorum.agents.series.streaming import Bars, Indicators
-from quorum.agents.series.warmup import bars_until_warm
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import CONTEXT
+from quorum.market.bars import Candle
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.series.dates import BarMaker, candle_of
+from quorum.series.define import Bar, Definition, Position, Series, across
+from quorum.series.define import series as published_series
+from quorum.series.dividends import Reinvested
+from quorum.series.graph import ALL, OWN, Graph, Input
+from quorum.series.parameters import with_settings
+from quorum.series.streaming import Bars, Indicators
+from quorum.series.warmup import bars_until_warm
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.columns.rows import Rows
 from quorum.strategies.host.dividends import Dividend, adjust_indicators, owner_of, price_nodes

@@ -9,13 +9,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import ModuleType
 
-from quorum.agents.series.checks import checks_in
-from quorum.agents.series.define import Definition, Function
 from quorum.connectors.files.consent import guard_keys, vouch_for
 from quorum.indicators import adjusted_close, ema
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
+from quorum.series.checks import checks_in
+from quorum.series.define import Definition, Function
 from quorum.strategies.host.errors import USER_MODULE, as_book_error
 from quorum.strategies.host.functions import as_strategy, text_of
 from quorum.strategies.library import built_in_name, library

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
-from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.series.dates import candle_of
-from quorum.agents.series.streaming import Bars
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.bars import Candle
+from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.zones import DAY_S
+from quorum.series.dates import candle_of
+from quorum.series.streaming import Bars
 
 LONGEST_WAIT_S = 30
 """How long after the first live bar the others are awaited; at most a twentieth of a bar. A simulated order that is

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.common.money import CONTEXT
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import record_action
 from quorum.agents.ingestion.prices import record_row
-from quorum.agents.series.define import Bar
-from quorum.agents.series.streaming import frozen
+from quorum.ledger.money import CONTEXT
+from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
+from quorum.series.define import Bar
+from quorum.series.streaming import frozen
 from quorum.strategies.host.inputs import Inputs, Parameters
 from quorum.strategies.host.moments import Closed
 

@@ -11,18 +11,18 @@ from typing import Any
 
 from msgspec import Struct
 
-from quorum.agents.common.money import CONTEXT
-from quorum.agents.common.periods import MONTH_S, WEEK_S
 from quorum.agents.desk import Holding
 from quorum.agents.ingestion.bars import period_of
 from quorum.agents.ingestion.corporate_actions import is_delisted
-from quorum.agents.series.define import Want
-from quorum.agents.series.graph import ALL, Input, is_record
-from quorum.agents.series.portfolio import ROUNDING, Day, PortfolioDefinition
-from quorum.agents.series.streaming import frozen
+from quorum.ledger.money import CONTEXT
+from quorum.market.periods import MONTH_S, WEEK_S
 from quorum.schemas.base import NS_PER_S, base_of
 from quorum.schemas.events.targets import Target
 from quorum.schemas.zones import DAY_S
+from quorum.series.define import Want
+from quorum.series.graph import ALL, Input, is_record
+from quorum.series.portfolio import ROUNDING, Day, PortfolioDefinition
+from quorum.series.streaming import frozen
 from quorum.strategies.host.declared_state import declared, has_state
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.inputs import Inputs

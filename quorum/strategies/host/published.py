@@ -7,13 +7,13 @@ from math import nan
 
 import numpy as np
 
-from quorum.agents.common.frame import EVERY_INSTRUMENT, Frame
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.series.graph import ALL, OWN, Graph, Input
-from quorum.agents.series.quoted import QUOTED, of_quote
+from quorum.market.frame import EVERY_INSTRUMENT, Frame
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.series.graph import ALL, OWN, Graph, Input
+from quorum.series.quoted import QUOTED, of_quote
 from quorum.strategies.host.errors import printable
 
 

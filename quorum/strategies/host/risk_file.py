@@ -13,13 +13,12 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from quorum.agents.common.calendar import weekday_of
-from quorum.agents.common.money import CONTEXT, exact
-from quorum.agents.common.order import SIGN
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.series.checks import Account, Cap, Entry, Halt, checks_in
+from quorum.agents.state.snapshot import NEVER
 from quorum.display.formats import moment
+from quorum.ledger.money import CONTEXT, exact
+from quorum.ledger.order_states import SIGN
+from quorum.market.calendar import weekday_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -28,6 +27,7 @@ from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked, HaltRequested
 from quorum.schemas.zones import DAY_S, HOUR_S
+from quorum.series.checks import Account, Cap, Entry, Halt, checks_in
 from quorum.strategies.host.errors import AnswerError, locate, printable
 from quorum.strategies.host.wants import MAX_MINUTES
 

@@ -14,19 +14,19 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import NOT_SHORTABLE
 from quorum.agents.desk import Holding
 from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.goals.auctions import size_of
 from quorum.agents.goals.sizer import largest_size
-from quorum.agents.series.define import Bar, Definition, Function, Want
-from quorum.agents.series.graph import ALL, Input, is_record
-from quorum.agents.series.score import in_words
+from quorum.agents.policy.rejections import NOT_SHORTABLE
 from quorum.agents.state.trading import Ending
+from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.targets import Target
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS, MIN_PRICE, as_name
+from quorum.series.define import Bar, Definition, Function, Want
+from quorum.series.graph import ALL, Input, is_record
+from quorum.series.score import in_words
 from quorum.strategies.host.declared_state import declared, has_state
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.history import Histories

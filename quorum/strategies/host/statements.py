@@ -10,11 +10,11 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from quorum.agents.common.position import sign
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import with_levels_of
 from quorum.agents.goals.authors import without_side
 from quorum.agents.goals.missed import MISSED, would_open
+from quorum.ledger.position import sign
 from quorum.schemas.events.targets import Target, TargetsStated, Unit
 
 MAX_UNCONFIRMED = 10_000

@@ -6,14 +6,10 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 
-from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
-from quorum.agents.series.dates import candle_of
-from quorum.agents.series.define import Definition
-from quorum.agents.series.portfolio import PortfolioDefinition
-from quorum.agents.series.streaming import Bars
 from quorum.agents.settings import strategy_of
+from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.agents.timetable import NOT_CURRENT
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S, Event
@@ -24,6 +20,10 @@ from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import StrategyWarned, Target, TargetsStated
 from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.series.dates import candle_of
+from quorum.series.define import Definition
+from quorum.series.portfolio import PortfolioDefinition
+from quorum.series.streaming import Bars
 from quorum.strategies.host import declared_state
 from quorum.strategies.host.columns import Columns, SignalRule, WeightsPortfolio
 from quorum.strategies.host.errors import locate

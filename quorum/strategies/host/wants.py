@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 
 from quorum.agents.goals.adoption import PERCENTS
-from quorum.agents.series.define import REMOVE, Want
 from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE
+from quorum.series.define import REMOVE, Want
 from quorum.strategies.host.errors import AnswerError
 
 MAX_MINUTES = 10_000_000

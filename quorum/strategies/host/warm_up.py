@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.common.snapshot import unpack
+from quorum.agents.state.snapshot import unpack
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.actions import DELISTINGS, ActionTaken

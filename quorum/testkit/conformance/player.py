@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.agents.common.money import CENT, ONE, ZERO, floor_to_step, plain
+from quorum.ledger.money import CENT, ONE, ZERO, floor_to_step, plain
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage

@@ -15,9 +15,9 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.money import CENT, ZERO, add, multiply, subtract
-from quorum.agents.common.order import SIGN, TRANSITIONS
-from quorum.agents.common.triggers import level_of, waits_above
+from quorum.ledger.money import CENT, ZERO, add, multiply, subtract
+from quorum.ledger.order_states import SIGN, TRANSITIONS
+from quorum.ledger.triggers import level_of, waits_above
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.dialects import plain_key

@@ -16,8 +16,8 @@ from typing import Any, cast
 import msgspec
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 
-from quorum.agents.common.money import ZERO
 from quorum.agents.running import RunningBook
+from quorum.ledger.money import ZERO
 from quorum.schemas.base import Event, derived_id, market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -26,15 +26,15 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import BOOKS, FILL_TOPICS, JOURNAL, ORDERS, PARTITIONS, PROGRESS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.desk.progress import processed
-from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.publisher import CONFIRM_S
-from quorum.streams.kafka.reading import bounds
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.tokens import new_client
-from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.ops.changes import change_request
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.publisher import CONFIRM_S
+from quorum.streams.transports.kafka.reading import bounds
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.tokens import new_client
+from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.desk.progress import processed
 from quorum.testkit.conformance.transcript import Reply, Transcript
 
 QUOTE_EVERY_S = 0.2

@@ -11,15 +11,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, add, subtract
-from quorum.agents.common.order import DONE, TRANSITIONS, Status
+from quorum.ledger.money import ZERO, add, subtract
+from quorum.ledger.order_states import DONE, TRANSITIONS, Status
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import RecordRefused
-from quorum.streams.journal.intake import Intake
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.sequencer.intake import Intake
 
 OVERDUE = "still open"
 """Reason for canceling an order that has not ended in time."""

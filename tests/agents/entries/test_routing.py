@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.changes import change_refusal
+from quorum.agents.policy.setting_changes import change_refusal
 from quorum.agents.running import outstanding_in
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event

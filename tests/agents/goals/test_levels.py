@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.rejections import STOP_WAITS
+from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.answers import vote
 from tests.support.agents.builders import BTC

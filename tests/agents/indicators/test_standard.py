@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from quorum import indicators as ta
-from quorum.agents.series.score import in_words
 from quorum.schemas.zones import zone_of
+from quorum.series.score import in_words
 from tests.support.agents.indicators.charts import chart, values
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.rates import MAX_RATE_AGE_NS
+from quorum.ledger.rates import MAX_RATE_AGE_NS
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.targets import Leg, Target

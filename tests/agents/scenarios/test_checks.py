@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from quorum.agents.common.margin import Holding, cushion
-from quorum.agents.common.rejections import proposed_again
+from quorum.agents.policy.rejections import proposed_again
 from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.agents.risk.limits import limits_of
+from quorum.ledger.margin import Holding, cushion
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError

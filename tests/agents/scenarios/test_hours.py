@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.calendar import Calendar
+from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.order import NOT_RESTING
+from quorum.ledger.order_states import NOT_RESTING
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.decisions import Breaker, BreakerTripped, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested

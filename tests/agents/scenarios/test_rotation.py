@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.rejections import WAITING_FOR_EXITS
+from quorum.agents.policy.rejections import WAITING_FOR_EXITS
 from quorum.schemas.events.decisions import BreakerReset, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from tests.support.agents.answers import canceled, filled, vote

@@ -19,7 +19,7 @@ from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.streams.ops.feed_history import history_ends, venue_histories
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.tape import Print
 from tests.support.agents.builders import make_book

@@ -18,8 +18,8 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.zones import day_of
-from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feed_host import FeedAlert, HostSink
+from quorum.streams.supervisor.monitoring.metrics import FeedMeter
+from quorum.streams.workers.feeds.feed_host import FeedAlert, HostSink
 from quorum.testkit.venue.broker import time_on
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 

@@ -12,7 +12,7 @@ from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.market import BarClosed, TradeTicked
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.architecture.tree import ROOT
 
 EXCHANGE = "feeds: {b: {kind: exchange, exchange: binance, symbols: [BTC/USDT]"

@@ -19,7 +19,7 @@ from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_TEXT_CHARS
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.connectors.feeds.texts_told import RecordingSink
 
 KEYS = Keys({"BTC": ("bitcoin", "btc", "digital gold"), "C++": ("c++",), "ETH": ("eth",), "ÖL": ("öl",)})

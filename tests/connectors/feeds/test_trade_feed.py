@@ -17,8 +17,8 @@ from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.watchdog import InstrumentWatch
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
-from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feed_host import HostSink
+from quorum.streams.supervisor.monitoring.metrics import FeedMeter
+from quorum.streams.workers.feeds.feed_host import HostSink
 
 KEY = "BTC/USDT@venue"
 T0_MS = 1_704_189_600_000

@@ -13,7 +13,6 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.lake import records as lake_records
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.columns import form_of, kind_of, of_events
@@ -25,6 +24,7 @@ from quorum.archive.lake.records import files_of, segments_of
 from quorum.archive.reader.files import tables
 from quorum.archive.reader.locate import find_files
 from quorum.connectors.store.protocol import FolderStore
+from quorum.market.frame import Frame
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked

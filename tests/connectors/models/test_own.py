@@ -17,7 +17,7 @@ from quorum.connectors.voters import Failure, Opinion, Voter
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.streams.models.rate_limits import endpoint_of
+from quorum.streams.workers.gateway.rate_limits import endpoint_of
 from tests.support.connectors.models.asking import AT, question
 from tests.support.connectors.models.own import BUY, PATIENCE_S, book_with, voter_of
 from tests.support.patience import wait_for

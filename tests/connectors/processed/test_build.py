@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event, market_
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.processing.windows import bar_windows, sentiment_windows
+from quorum.streams.workers.feeds.windows import bar_windows, sentiment_windows
 from tests.support.connectors.processed.lakes import write_lake
 from tests.support.connectors.processed.tables import EVENTS, KEYS, contents, market
 from tests.support.connectors.processed.trades import AT

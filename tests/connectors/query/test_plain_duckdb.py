@@ -18,7 +18,7 @@ from quorum.archive.lake.records import records_in
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import decode, encode
-from quorum.streams.embedded.parts import Row, parquet_of
+from quorum.streams.transports.embedded.parts import Row, parquet_of
 from tests.support.connectors.lake.lakes import START_NS, fill, frame, kafka_record, tick
 
 ROOT, BTC = Path(__file__).parents[3], "BTC/USDT@binance"

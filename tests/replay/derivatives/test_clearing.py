@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.margin import Holding, liquidation_price
+from quorum.ledger.margin import Holding, liquidation_price
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.reports.luck.verdict import judge
 from quorum.reports.measures.trading_days import changes
 from tests.support.reports.luck import run

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.reports.timeline.market import Market
 from quorum.schemas.base import NS_PER_MIN
 from tests.support.agents.builders import BTC, at, bar

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.rejections import RECONSIDERED, When
+from quorum.agents.policy.rejections import RECONSIDERED, When
 from quorum.reports.explain.why_not import NEEDS, Miss, why_not
 from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.research.gap.session import Compared, on_time
 from tests.support.agents.builders import BTC, trade
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from quorum.agents.common.frame import Floats
 from quorum.display.formats import number, percent
+from quorum.market.frame import Floats
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.experiment import Findings
 from quorum.research.experiments.folds import Folds, Holdout

@@ -27,7 +27,7 @@ from quorum.schemas.events.verdicts import (
     requests_of,
 )
 from quorum.storage.rundir import RunDir
-from quorum.streams.models.answer_cache import Recall
+from quorum.streams.workers.gateway.answer_cache import Recall
 from tests.support.cli.commands import quorum
 from tests.support.connectors.models.own import PATIENCE_S, book_with
 from tests.support.connectors.models.stubmodel import stub_model

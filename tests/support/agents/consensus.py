@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal
 
-from quorum.agents.common.accuracy import Accuracy
-from quorum.agents.common.seen import SeenEntries
 from quorum.agents.settings import started
+from quorum.agents.state.accuracy import Accuracy
+from quorum.agents.state.seen import SeenEntries
 from quorum.agents.state.voting import OutcomesState
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured

@@ -5,12 +5,12 @@ from __future__ import annotations
 from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 
-from quorum.agents.common.money import CONTEXT, exact
-from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.record import record_votes
 from quorum.agents.settings import continued
 from quorum.agents.step import begin, step
+from quorum.ledger.money import CONTEXT, exact
+from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode

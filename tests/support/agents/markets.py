@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from tests.support.agents.builders import T0, make_book

@@ -11,8 +11,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import BTC, make_book
 
 BOOK = make_book(

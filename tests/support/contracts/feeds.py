@@ -17,8 +17,8 @@ import pytest
 from quorum.connectors.feeds.protocol import Feed
 from quorum.schemas.base import Event
 from quorum.schemas.errors import FeedError
-from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feed_host import HostSink
+from quorum.streams.supervisor.monitoring.metrics import FeedMeter
+from quorum.streams.workers.feeds.feed_host import HostSink
 from tests.support.patience import PATIENCE_S
 from tests.support.tiers import sized
 

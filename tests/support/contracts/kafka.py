@@ -14,10 +14,10 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, Message, TopicPartition
 
 from quorum.schemas.topics import ORDERS, PARTITIONS
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import bounds, offset_at, read_back
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.transactions import open_transactions
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.reading import bounds, offset_at, read_back
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.transactions import open_transactions
 from tests.support.patience import PATIENCE_S
 
 POLL_S = 0.05

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
-from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.desk import Desk
-from quorum.agents.series.define import Bar, Definition, rule
-from quorum.agents.series.portfolio import Day, portfolio
 from quorum.agents.step import see, step
 from quorum.connectors.files.calendars import with_calendars
+from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.instrument_orders import Listing
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -18,6 +16,8 @@ from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.series.define import Bar, Definition, rule
+from quorum.series.portfolio import Day, portfolio
 from quorum.strategies.host.host import Host
 from tests.support.pinned import pinned
 from tests.support.simulation.hostile import START, Row, frame_of

@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES
-from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.log import EmbeddedLog
 from tests.support.embedded.rig import Rig
 from tests.support.patience import wait_for
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorum.schemas.base import Event
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.log import EmbeddedLog
 from tests.support.patience import wait_for
 
 WITHOUT_KAFKA = """

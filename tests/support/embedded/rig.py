@@ -17,11 +17,11 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS, TOPIC_OF
-from quorum.streams.embedded.host import Host
-from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.strategy import strategy_on
 from quorum.streams.ops.changes import change_request
-from quorum.streams.strategy.worker import Strategies
+from quorum.streams.transports.embedded.host import Host
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.strategy import strategy_on
+from quorum.streams.workers.strategy.worker import Strategies
 from tests.support.agents.builders import BTC, at, make_book
 from tests.support.cli.commands import quorum
 

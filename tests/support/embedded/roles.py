@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.embedded import log as embedded_log
-from quorum.streams.supervision import Threads
+from quorum.streams.supervisor.restart_loop import Threads
+from quorum.streams.transports.embedded import log as embedded_log
 from tests.support.embedded.rig import Rig
 from tests.support.patience import PATIENCE_S
 

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from decimal import Decimal
 
-from quorum.agents.common.money import floor_to_step, total
-from quorum.agents.common.order import SIGN
+from quorum.ledger.money import floor_to_step, total
+from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import KillSwitchPulled, WriteOffRequested
@@ -25,7 +25,7 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted
 from quorum.schemas.venue import TradeReport
-from quorum.streams.executor.topics import _find_orphans
+from quorum.streams.workers.executor.topics import _find_orphans
 from quorum.testkit.venue.account import UNIT
 from quorum.testkit.venue.engine import Engine
 from tests.support.executor.world import PLENTY, World

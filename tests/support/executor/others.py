@@ -8,7 +8,7 @@ from decimal import Decimal
 from random import Random
 from typing import Any
 
-from quorum.agents.common.money import floor_to_step, total
+from quorum.ledger.money import floor_to_step, total
 from quorum.schemas.events.execution import OrderRequested, Side
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.venue import Market, Placement

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from quorum.schemas.base import Event
-from quorum.streams.executor.request_copies import ADVICE
-from quorum.streams.executor.signatures import FORGED, Signer
-from quorum.streams.executor.topics import history_of
+from quorum.streams.workers.executor.request_copies import ADVICE
+from quorum.streams.workers.executor.signatures import FORGED, Signer
+from quorum.streams.workers.executor.topics import history_of
 from tests.support.executor.world import Topics
 
 

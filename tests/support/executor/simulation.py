@@ -26,7 +26,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.venue import OrderReport, Placement, Refusal
-from quorum.streams.executor.driver import Driver, Standby
+from quorum.streams.workers.executor.driver import Driver, Standby
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import FAULTS, Call, Fault, Faults

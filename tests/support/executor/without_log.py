@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.streams.executor.driver import Standby
+from quorum.streams.workers.executor.driver import Standby
 from tests.support.executor.case import Case
 from tests.support.executor.invariants import check_lives, check_placements
 from tests.support.executor.world import MAX_CALLS_AT_ONCE, World

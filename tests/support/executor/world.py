@@ -8,9 +8,9 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.executor.messages import Request
+from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.trading import Order
 from quorum.agents.step import step
 from quorum.connectors.venues.protocol import Venue
@@ -22,7 +22,7 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
 from quorum.strategies.host.host import Host
-from quorum.streams.executor.driver import Driver
+from quorum.streams.workers.executor.driver import Driver
 from quorum.testkit.venue.engine import Engine
 from tests.support.agents.builders import T0, make_book
 from tests.support.agents.scene import all_of

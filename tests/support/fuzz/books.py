@@ -30,7 +30,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import load_book
-from quorum.streams.processing.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.architecture.tree import ROOT
 from tests.support.patience import cpu_limit
 from tests.support.schemas.numbers import NUMBERS_OF_A_BOOK

@@ -13,7 +13,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
 from quorum.schemas.topics import EVENT_TYPES, JOURNAL, Topic
-from quorum.streams.kafka.wire import OFFSET
+from quorum.streams.transports.kafka.wire import OFFSET
 from tests.support.fuzz.wire import Raw
 from tests.support.schemas.samples import full, sparse
 

@@ -25,9 +25,9 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPICS
 from quorum.strategies.host.follower import Follower
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.journal.intake import Intake
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.agents.builders import BTC, ETH, T0, make_book, make_input
 from tests.support.schemas.samples import full, sparse
 

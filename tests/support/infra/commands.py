@@ -9,7 +9,7 @@ import typer
 
 from quorum.cli.main import app
 from quorum.cli.ops.worker import check_options, worker
-from quorum.streams.kafka.settings import Kafka, kafka_from
+from quorum.streams.transports.kafka.settings import Kafka, kafka_from
 
 COMMAND_LINE = typer.main.get_command(app)
 

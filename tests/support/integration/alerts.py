@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.alerts.events import kind_of
-from quorum.streams.kafka.reading import (
+from quorum.streams.transports.kafka.reading import (
     read_events,
 )
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import places_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.workers.alerts.events import kind_of
 
 
 def alerts(kafka: Kafka) -> list[tuple[str, str, str | None]]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from confluent_kafka import IsolationLevel
 
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.patience import PATIENCE_S, wait_for
 
 

@@ -7,9 +7,9 @@ from typing import TypeVar
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import unpack
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import unpack
 from tests.support.integration.threads import PARTITION
 
 E = TypeVar("E", bound=Event)

@@ -11,13 +11,13 @@ from confluent_kafka import Producer
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.worker import DeskPartition
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers, pack
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import BY_BOOK, Position, frame_headers, pack
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.worker import DeskPartition
 from tests.support.streams.papers import History, replayed
 
 HISTORY = replayed(3, 150)

@@ -15,11 +15,11 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.streams.papers import History
 

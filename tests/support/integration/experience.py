@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.state.memory import Memory
+from quorum.agents.state.snapshot import pack, unpack
 from tests.support.agents.lessons import book_of, month, restored
 
 

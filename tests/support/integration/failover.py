@@ -22,10 +22,10 @@ from confluent_kafka import KafkaError, Message, Producer
 from deploy.kafka.broker import Broker
 from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.storage.book.files import load_book
-from quorum.streams.journal.writer import transactional_id
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.supervision import Threads
+from quorum.streams.supervisor.restart_loop import Threads
+from quorum.streams.transports.kafka.admin import create_topics
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.workers.sequencer.writer import transactional_id
 from quorum.testkit.venue.server import serve
 from tests.support.connectors.venues.rig import PRICE, SPOT
 from tests.support.integration.failover_checks import CLIENT, Witness, at_venue, in_log

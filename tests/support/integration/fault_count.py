@@ -13,9 +13,9 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import FILL_TOPICS, JOURNAL, TARGETS, TOPICS
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, unpack
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import BY_BOOK, unpack
 
 EXECUTOR = "executor/"
 """Key prefix of the executor's own states, which contain its current read position."""

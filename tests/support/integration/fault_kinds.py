@@ -15,7 +15,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from quorum.schemas.base import Event
 from quorum.schemas.topics import ACCOUNTS, SNAPSHOTS
-from quorum.streams.kafka.settings import MAX_MESSAGE_BYTES, Kafka
+from quorum.streams.transports.kafka.settings import MAX_MESSAGE_BYTES, Kafka
 
 if TYPE_CHECKING:
     from tests.support.integration.faults import Run

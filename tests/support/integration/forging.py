@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from confluent_kafka import Producer
 
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.settings import Kafka
 
 
 def forge(kafka: Kafka, topic: str, partition: int, *values: bytes) -> None:

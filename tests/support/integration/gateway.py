@@ -15,10 +15,10 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.topics import PARTITIONS, REQUESTS
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import places_of
-from quorum.streams.models.gateway import GROUP, Gateway
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.workers.gateway.gateway import GROUP, Gateway
 from tests.support.integration.feeding import published
 from tests.support.patience import PATIENCE_S, wait_for
 

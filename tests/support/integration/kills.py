@@ -12,7 +12,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.faultproxy import Fault, FaultProxy
 from tests.support.integration.lakes import TextPublisher, assert_same, behind, start_archiver, wait_for
 from tests.support.patience import PATIENCE_S

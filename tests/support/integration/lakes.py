@@ -25,12 +25,12 @@ from quorum.schemas.errors import RecreatedError
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import bounds, read_back
-from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
-from quorum.streams.lake.archiver import Archiver
-from quorum.streams.lake.restore import record_of
-from quorum.streams.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.reading import bounds, read_back
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
+from quorum.streams.workers.lake.archiver import Archiver
+from quorum.streams.workers.lake.restore import record_of
 from tests.support.connectors.lake.reference import records_of
 from tests.support.integration.commits import wait_for_commits
 from tests.support.patience import PATIENCE_S, is_reached

@@ -13,11 +13,11 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, TOPIC_OF
 from quorum.schemas.wire import key_of
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import unpack
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.wire import unpack
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import make_book
 from tests.support.integration.commits import wait_for_commits
 from tests.support.patience import PATIENCE_S

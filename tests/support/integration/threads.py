@@ -8,14 +8,14 @@ from contextlib import contextmanager
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.desk.worker import DeskPartition
-from quorum.streams.journal.registry import Registry
-from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader, read_back
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import Reader, read_back
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.worker import DeskPartition
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import make_book
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.integration.commits import wait_for_commits

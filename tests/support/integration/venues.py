@@ -23,8 +23,8 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.venue import Market
 from quorum.storage.book.files import load_book
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.settings import Kafka
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults
@@ -34,10 +34,10 @@ from tests.support.integration.session import Session
 from tests.support.pinned import pinned
 from tests.support.streams.accounts import KEYS, REAL_BOOK
 
-NO_BACKLOG = "from quorum.streams.journal import entries; entries.BEHIND_NS *= 1000"
+NO_BACKLOG = "from quorum.streams.workers.sequencer import entries; entries.BEHIND_NS *= 1000"
 """On a busy machine, a trade request could count as old and be rejected."""
 JOURNAL_TIME = f"""{NO_BACKLOG}
-from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.workers.paper.executor import PaperExecutor
 PaperExecutor._sent_at = lambda *_: 0
 """
 """Makes the journal's clock the only one, as in a rehearsal: an order reaches the paper venue when it is decided."""

@@ -23,7 +23,7 @@ from quorum.schemas.events.verdicts import PricePart, QuestionAsked
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.schemas.venue import TradeReport
 from quorum.storage.rundir import RunDir
-from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.log import EmbeddedLog
 from tests.support.cli.commands import quorum
 from tests.support.months.books import (
     GAIN_BARS,

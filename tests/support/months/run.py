@@ -25,7 +25,7 @@ import typer
 from quorum.cli.live.live import live
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.topics import ORDERS, REQUESTS
-from quorum.streams.embedded.store import Store
+from quorum.streams.transports.embedded.store import Store
 from quorum.testkit.venue.server import Request, Response
 from tests.support.months.books import ALERTS, CASES, FEEDS, NAME, NEWS_POLL_NS, URL
 from tests.support.months.machine import Machine

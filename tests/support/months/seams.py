@@ -130,10 +130,10 @@ def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
         return connection
 
     return {
-        "quorum.streams.journal.entries.Entries._append_backlog": backlog,
-        "quorum.streams.processing.feed_host.FeedHost._silence": silence,
-        "quorum.streams.embedded.store.Store.append": append,
-        "quorum.streams.embedded.store.Store._connect": connect,
+        "quorum.streams.workers.sequencer.entries.Entries._append_backlog": backlog,
+        "quorum.streams.workers.feeds.feed_host.FeedHost._silence": silence,
+        "quorum.streams.transports.embedded.store.Store.append": append,
+        "quorum.streams.transports.embedded.store.Store._connect": connect,
     }
 
 
@@ -154,17 +154,17 @@ def connected(
         raise RuntimeError(reason)
 
     stand_ins = {
-        "quorum.streams.shutdown.stop_on_signal": lambda: nullcontext(stopping()),
-        "quorum.streams.supervision.note_crash": crash,
-        "quorum.streams.executor.live_executor.end_process": end_process,
-        "quorum.streams.monitoring.logs.configure": lambda *_, **__: None,
-        "quorum.streams.strategy.worker.Strategies._isolate": lambda *_: "",
+        "quorum.streams.supervisor.shutdown.stop_on_signal": lambda: nullcontext(stopping()),
+        "quorum.streams.supervisor.restart_loop.note_crash": crash,
+        "quorum.streams.workers.executor.live_executor.end_process": end_process,
+        "quorum.streams.supervisor.monitoring.logs.configure": lambda *_, **__: None,
+        "quorum.streams.workers.strategy.worker.Strategies._isolate": lambda *_: "",
         "quorum.strategies.isolation.has_own_code": lambda _: False,
         "quorum.cli.live.optional_parts.add_page": lambda *_: lambda: None,
         "quorum.cli.live.paper_dashboard.Terminal": MagicMock(),
-        "quorum.streams.embedded.host.SNAPSHOT_EVERY_NS": 12 * NS_PER_HOUR,
-        "quorum.streams.strategy.worker.SAVE_EVERY_NS": 12 * NS_PER_HOUR,
-        "quorum.streams.embedded.archiver.LOOK_S": 86_400,
+        "quorum.streams.transports.embedded.host.SNAPSHOT_EVERY_NS": 12 * NS_PER_HOUR,
+        "quorum.streams.workers.strategy.worker.SAVE_EVERY_NS": 12 * NS_PER_HOUR,
+        "quorum.streams.transports.embedded.archiver.LOOK_S": 86_400,
         **_network(machine, answer, latency_s),
         **{name: _method(wrapper, resolve_name(name)) for name, wrapper in _wrappers(machine).items()},
     }

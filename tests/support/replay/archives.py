@@ -8,10 +8,10 @@ from typing import Any
 
 import pyarrow as pa
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.layout import SCHEMAS, write
 from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.files import READ_ROWS
+from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, Instrument, TextSettings
 

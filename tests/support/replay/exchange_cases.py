@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.execution import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.frame import Floats, Ints
+from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from quorum.schemas.events.accounting import OutcomeMeasured
 

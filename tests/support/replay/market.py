@@ -7,10 +7,10 @@ from decimal import Decimal
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Frame, Ints
-from quorum.agents.common.money import CENT
 from quorum.agents.settings import started
 from quorum.connectors.voters import offline_voters
+from quorum.ledger.money import CENT
+from quorum.market.frame import Floats, Frame, Ints
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine

@@ -10,9 +10,9 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Voter
+from quorum.market.frame import BAR, QUOTE, TRADE, Floats
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

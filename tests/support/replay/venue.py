@@ -14,8 +14,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, VenueSettings

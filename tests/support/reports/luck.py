@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 
 
 def run(sharpe: float, days: int = 365, seed: int = 0) -> Floats:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.reports.luck.sharpe import Record, probabilistic_sharpe
 from quorum.reports.luck.verdict import LEVEL, edges_of, judge
 

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import yaml
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.reports.luck.verdict import LEVEL
 from quorum.reports.measures.sweep_outcomes import VoteDay
 from quorum.research.arena import significance

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.frame import Frame
+from quorum.market.frame import Frame
 from quorum.replay.settings import Sources
 from quorum.research.books import changed_settings
 from quorum.research.experiments.sweep import SharedData

@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
-from quorum.agents.common.money import FINEST_TICK
+from quorum.ledger.money import FINEST_TICK
+from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.actions import ActionKind, ActionTaken

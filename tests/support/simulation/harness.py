@@ -13,9 +13,9 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import count, islice
 
-from quorum.agents.common.frame import Frame
 from quorum.agents.settings import started
 from quorum.agents.step import step
+from quorum.market.frame import Frame
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Gateway

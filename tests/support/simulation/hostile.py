@@ -17,8 +17,8 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Frame
-from quorum.agents.common.money import FINEST_TICK
+from quorum.ledger.money import FINEST_TICK
+from quorum.market.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.costs import Fees

@@ -14,9 +14,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.agents.commands.dispatch import is_allowed
-from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.agents.step import begin
+from quorum.market.frame import Frame
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of, settings_of

@@ -9,7 +9,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE
+from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.costs import Interest

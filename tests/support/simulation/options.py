@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR
+from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.breakers import BREAKERS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from decimal import Decimal
 
-from quorum.agents.common.money import FINEST_TICK, UNLIMITED
+from quorum.ledger.money import FINEST_TICK, UNLIMITED
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested

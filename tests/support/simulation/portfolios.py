@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import UNLIMITED
+from quorum.ledger.money import UNLIMITED
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import ConsensusSettings, ModelSettings
 from quorum.schemas.book.exits import ExitSettings

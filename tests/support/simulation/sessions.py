@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, Frame
+from quorum.market.frame import BAR, Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours

@@ -7,8 +7,8 @@ from typing import Any
 
 import yaml
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.reader.archive import open_archive
+from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
 from tests.support.cli.commands import EXAMPLES
 

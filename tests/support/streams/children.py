@@ -8,8 +8,8 @@ from logging import getLogger
 from pathlib import Path
 
 from quorum.runtime.crashes import CRASHES
-from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.health import Health
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.health import Health
 
 SECRET = "open sesame"
 

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from quorum.agents.common.money import floor_to_step, plain
+from quorum.ledger.money import floor_to_step, plain
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -23,7 +23,7 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from quorum.streams.raw_records import Record
+from quorum.streams.transports.raw_records import Record
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.script import play
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage

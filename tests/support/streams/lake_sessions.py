@@ -17,10 +17,10 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import FileLog
-from quorum.streams.embedded import archiver
-from quorum.streams.embedded.segment_writer import write_segment
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
+from quorum.streams.transports.embedded import archiver
+from quorum.streams.transports.embedded.segment_writer import write_segment
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka.wire import BY_BOOK, Position, frame_headers
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig
 

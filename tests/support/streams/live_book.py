@@ -14,8 +14,8 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.strategies.host.follower import Follower
 from quorum.strategies.runtime import live
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.journal.entries import Entries
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.sequencer.entries import Entries
 from tests.support.agents.builders import make_input
 
 

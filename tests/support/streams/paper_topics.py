@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.operations import StateSaved
-from quorum.streams.paper.account import Answer, Offsets, PaperBook
+from quorum.streams.workers.paper.account import Answer, Offsets, PaperBook
 from tests.support.streams.papers import History
 
 

@@ -7,10 +7,10 @@ from typing import NamedTuple, cast
 
 import msgspec
 
-from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.step import see
 from quorum.connectors.voters import offline_voters
+from quorum.market.frame import Frame
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import MARKET_RANK, Engine
@@ -22,7 +22,7 @@ from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.storage.log import JOURNAL
 from quorum.strategies.host.host import Host
-from quorum.streams.paper.account import Order
+from quorum.streams.workers.paper.account import Order
 from tests.support.replay.exchange_cases import IDS, Case
 from tests.support.replay.market import Market, book_of
 from tests.support.replay.memorylog import MemoryLog

@@ -29,7 +29,7 @@ BUGS = {
     "resumes-before-fencing": Bug(
         "sequencer",
         1,
-        "streams.journal.writer",
+        "streams.workers.sequencer.writer",
         "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
         "found, self._resumed_at = self._recover(), None\n"  # without the second defence
         "        self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return found",
@@ -37,32 +37,42 @@ BUGS = {
     "new-transactional-id": Bug(
         "sequencer",
         1,
-        "streams.journal.writer",
+        "streams.workers.sequencer.writer",
         "transactional_id(self._partition, number)",
         'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
     ),
     "forgets-ids-at-restart": Bug(
         "sequencer",
         1,
-        "streams.journal.sequencer",
+        "streams.workers.sequencer.sequencer",
         "self._intake.remember(recalled)",
         "pass",
     ),
-    "saves-offset-of-held-input": Bug("sequencer", 4, "streams.journal.inputs", "else x.taken for", "else x.read for"),
-    "drops-held-input": Bug("sequencer", 6, "streams.journal.inputs", "[source.taken for", "[source.read for"),
+    "saves-offset-of-held-input": Bug(
+        "sequencer", 4, "streams.workers.sequencer.inputs", "else x.taken for", "else x.read for"
+    ),
+    "drops-held-input": Bug(
+        "sequencer", 6, "streams.workers.sequencer.inputs", "[source.taken for", "[source.read for"
+    ),
     "trusts-wall-clock": Bug(
-        "sequencer", 4, "streams.journal.sequencer", "accept(record, now, latest)", "accept(record, time.time_ns())"
+        "sequencer",
+        4,
+        "streams.workers.sequencer.sequencer",
+        "accept(record, now, latest)",
+        "accept(record, time.time_ns())",
     ),
-    "reads-uncommitted": Bug("sequencer", 3, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
+    "reads-uncommitted": Bug(
+        "sequencer", 3, "streams.transports.kafka.settings", '"read_committed"', '"read_uncommitted"'
+    ),
     "progress-before-delivery": Bug(
-        "desk", 21, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+        "desk", 21, "streams.workers.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
     ),
-    "misses-gap": Bug("desk", 0, "streams.desk.worker", "self._has_gaps(by_book)", "False"),
+    "misses-gap": Bug("desk", 0, "streams.workers.desk.worker", "self._has_gaps(by_book)", "False"),
     "snapshot-ahead-of-state": Bug(
-        "desk", 44, "streams.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
+        "desk", 44, "streams.workers.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
-        "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+        "desk", 0, "streams.workers.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(
@@ -73,30 +83,36 @@ BUGS = {
         "self.host.snapshot(), _State())",
     ),
     "strategy-state-ahead": Bug(
-        "strategy", 0, "streams.strategy.worker", "to.save(saved, self.position)", "to.save(saved, self.position + 9)"
+        "strategy",
+        0,
+        "streams.workers.strategy.worker",
+        "to.save(saved, self.position)",
+        "to.save(saved, self.position + 9)",
     ),
     "commits-past-open-request": Bug(
-        "gateway", 8, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
+        "gateway", 8, "streams.workers.gateway.gateway", "next(iter(self._unfinished[partition]), end)", "end"
     ),
-    "forgets-spending": Bug("gateway", 13, "streams.models.call_logs", "            account.budget.apply(call)\n", ""),
+    "forgets-spending": Bug(
+        "gateway", 13, "streams.workers.gateway.call_logs", "            account.budget.apply(call)\n", ""
+    ),
     "calls-before-logging": Bug(
-        "gateway", 7, "streams.models.call_logs", "if isinstance(event, ModelCallStarted):", "if self.failure:"
+        "gateway", 7, "streams.workers.gateway.call_logs", "if isinstance(event, ModelCallStarted):", "if self.failure:"
     ),
-    "repeats-fills": Bug("executor", 2, "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
+    "repeats-fills": Bug("executor", 2, "streams.workers.paper.executor", "book.mark_produced(produced[name])", "pass"),
     "takes-repeated-order": Bug(
-        "executor", 0, "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
+        "executor", 0, "streams.workers.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
     ),
     "saves-end-of-fills": Bug(
         "executor",
         19,
-        "streams.paper.executor",
+        "streams.workers.paper.executor",
         "**self._next_offsets, fills=self._fills_end)",
         "**self._next_offsets, fills=self._bounds()[PAPER_FILLS][1])",
     ),
     "places-before-logging": Bug(
         "venue",
         181,
-        "streams.executor.driver",
+        "streams.workers.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
         "        if self.unlogged and not self.standby.unsent:\n"
@@ -106,20 +122,24 @@ BUGS = {
     "timeout-means-refused": Bug(
         "venue",
         28,
-        "streams.executor.driver",
+        "streams.workers.executor.driver",
         "result = m.Failure(str(result) if",
         "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
     ),
     "no-fencing-at-venue": Bug(
-        "venue", 3, "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
+        "venue", 3, "streams.workers.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
     ),
     "ignores-plan": Bug(
-        "archiver", 11, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
+        "archiver",
+        11,
+        "streams.workers.lake.segments",
+        "planned = position.chain.plan(position.first, end)",
+        "planned = end",
     ),
     "no-seek-after-failure": Bug(
         "archiver",
         10,
-        "streams.lake.archiver",
+        "streams.workers.lake.archiver",
         "            self._consumer.seek(TopicPartition(*place, done.first))\n",
         "",
     ),

@@ -13,8 +13,8 @@ from typing import Any, cast
 
 from confluent_kafka import Message
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import RunningBook
+from quorum.agents.state.snapshot import NEVER
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.records import segments_of
 from quorum.archive.lake.verify import verify
@@ -52,11 +52,11 @@ from quorum.schemas.topics import (
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.strategies.host.follower import Follower
 from quorum.strategies.runtime import live
-from quorum.streams.desk.progress import processed
-from quorum.streams.kafka import wire
-from quorum.streams.kafka.records import entries_of, position_of, read_own
-from quorum.streams.lake.restore import record_of
-from quorum.streams.paper.account import PaperBook
+from quorum.streams.transports.kafka import wire
+from quorum.streams.transports.kafka.records import entries_of, position_of, read_own
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.lake.restore import record_of
+from quorum.streams.workers.paper.account import PaperBook
 from quorum.testkit.venue.engine import Engine
 from tests.support.executor.invariants import check_lives, check_placements
 from tests.support.simulation.checker import violations

@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.journal.inputs import IDLE_TIMEOUT_S
-from quorum.streams.kafka.settings import SESSION_MS
+from quorum.streams.transports.kafka.settings import SESSION_MS
+from quorum.streams.workers.sequencer.inputs import IDLE_TIMEOUT_S
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kernel import Process, Task
 from tests.support.system.outside import RemoteStore

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from confluent_kafka import Message
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import ModelCallStarted
@@ -28,12 +28,12 @@ from quorum.schemas.topics import (
     VERDICTS,
     identity,
 )
-from quorum.streams.desk.progress import processed
-from quorum.streams.kafka.records import header_of, position_of
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import OFFSET
-from quorum.streams.models.gateway import GROUP
-from quorum.streams.paper.account import PaperBook
+from quorum.streams.transports.kafka.records import header_of, position_of
+from quorum.streams.transports.kafka.settings import partition_of
+from quorum.streams.transports.kafka.wire import OFFSET
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.gateway.gateway import GROUP
+from quorum.streams.workers.paper.account import PaperBook
 from tests.support.system.checks import INPUTS, Topics
 from tests.support.system.kernel import ViolationError
 from tests.support.system.outside import Provider

@@ -19,10 +19,10 @@ from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, TARGETS, VERDICTS
-from quorum.streams.agent_parts import DeskPart, StrategyPart
-from quorum.streams.monitoring.logs import extra_fields
-from quorum.streams.paper.executor import PaperExecutor
-from quorum.streams.strategy.process import FollowerProcess
+from quorum.streams.supervisor.agent_parts import DeskPart, StrategyPart
+from quorum.streams.supervisor.monitoring.logs import extra_fields
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.strategy.process import FollowerProcess
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults
 from tests.support.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
@@ -85,8 +85,8 @@ class Simulation:
             provider_of: lambda settings, *_: self._providers[settings.model_id],
         }
         failure = ""
-        snapshots = patch("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
-        states = patch("quorum.streams.strategy.worker.SAVE_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
+        snapshots = patch("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
+        states = patch("quorum.streams.workers.strategy.worker.SAVE_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
         with simulated(self.broker, stand_ins), snapshots, states, _logged(self.kernel), _uncollected():
             try:
                 self.kernel.run(self._main)

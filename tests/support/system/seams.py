@@ -26,8 +26,8 @@ import confluent_kafka
 from confluent_kafka import admin
 
 from quorum.runtime.crashes import note_crash
-from quorum.streams.kafka import cluster, records
-from quorum.streams.shutdown import end_process
+from quorum.streams.supervisor.shutdown import end_process
+from quorum.streams.transports.kafka import cluster, records
 from tests.support.system import threads
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.consumer import Consumer
@@ -41,7 +41,7 @@ PACKAGES = (
     "quorum.archive.lake.",
     "quorum.connectors.store.protocol",
 )
-IMPORTED_LATE = ("quorum.streams.models.gateway",)
+IMPORTED_LATE = ("quorum.streams.workers.gateway.gateway",)
 
 
 @contextmanager

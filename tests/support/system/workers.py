@@ -16,19 +16,19 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.follower import Follower
-from quorum.streams.desk.agent import DeskAgent
-from quorum.streams.executor.worker import VenueExecutor
-from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.records import JournalRecord
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.lake.archiver import Archiver
-from quorum.streams.live import ROLES, Worker
-from quorum.streams.monitoring.health import Health
-from quorum.streams.shutdown import END_S
-from quorum.streams.strategy.agent import StrategyAgent
-from quorum.streams.strategy.process import ProcessLostError
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.shutdown import END_S
+from quorum.streams.supervisor.worker_process import ROLES, Worker
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.executor.worker import VenueExecutor
+from quorum.streams.workers.lake.archiver import Archiver
+from quorum.streams.workers.sequencer.clock import SteadyClock
+from quorum.streams.workers.sequencer.registry import Registry
+from quorum.streams.workers.strategy.agent import StrategyAgent
+from quorum.streams.workers.strategy.process import ProcessLostError
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.consumer import Consumer
 from tests.support.system.kernel import Kernel, Process, Task, WrongStart
@@ -39,7 +39,7 @@ from tests.support.system.threads import Event, Time
 A = TypeVar("A", DeskAgent, StrategyAgent)
 KAFKA = Kafka(bootstrap="simulated")
 COMMIT_EVERY_S, MAX_RECORDS = 1.0, 50
-"""As in `streams.kafka.faust.application`."""
+"""As in `streams.transports.kafka.faust.application`."""
 MAX_SKEW_AT_START_NS = 30 * NS_PER_S
 """A worker cannot know that it has started with a wrong clock, and may need twice the error to recover."""
 

@@ -23,10 +23,10 @@ from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATE
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.follower import Follower
-from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.kafka.wire import unpack
-from quorum.streams.paper.account import PaperBook
-from quorum.streams.strategy.worker import HostedBook
+from quorum.streams.transports.kafka.wire import unpack
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.paper.account import PaperBook
+from quorum.streams.workers.strategy.worker import HostedBook
 from tests.support.upgrades.recordings import Recording
 
 E = TypeVar("E", bound=Event)

@@ -21,8 +21,8 @@ import msgspec
 
 from deploy.kafka.broker import Broker
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.admin import create_topics, disable_retention
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.transports.kafka.admin import create_topics, disable_retention
+from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import at
 from tests.support.upgrades.recordings import RECORDINGS, ROOT, Outside
 from tests.support.upgrades.scenario import open_positions, take_over, upgrade

@@ -10,7 +10,7 @@ import { dataTable, tableState } from "./table.js";
 
 const BARS_AROUND = 40;
 const MAX_FILLS = 10;
-/** Clamps that follow from the signal and not from a limit, as in agents/common/sizing.py. */
+/** Clamps that follow from the signal and not from a limit, as in agents/policy/sizing.py. */
 const SCALINGS = ["conviction", "confidence_threshold", "fraction"];
 const FILTERS = new Map(Object.entries({
   all: () => true, winners: ({ net }) => net > 0, losers: ({ net, closed }) => closed && net <= 0,

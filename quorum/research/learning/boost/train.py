@@ -13,14 +13,14 @@ from typing import NamedTuple
 import lightgbm
 import numpy as np
 
-from quorum.agents.common.frame import Floats
-from quorum.agents.series import bars as b
-from quorum.agents.series.define import Bar
 from quorum.archive.reader.archive import Archive
+from quorum.market.frame import Floats
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.feature_table import FEATURES, FeatureRows
 from quorum.research.learning.card import Metric
 from quorum.schemas.errors import ArchiveError
+from quorum.series import bars as b
+from quorum.series.define import Bar
 
 MIN_ROWS = 200
 """Fewest examples in a period."""

@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display import formats
+from quorum.market.frame import Frame
 from quorum.research.learning.data.concepts import concept_examples
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.research.learning.data.headlines import headline_examples

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import numpy as np
 
-from quorum.agents import indicators as ta
-from quorum.agents.common.frame import BAR, Frame
-from quorum.agents.indicators.ranges import ACCUMULATION, DISTRIBUTION, MANIPULATION
+from quorum import indicators as ta
+from quorum.indicators.ranges import ACCUMULATION, DISTRIBUTION, MANIPULATION
+from quorum.market.frame import BAR, Frame
 from quorum.research.learning.data.examples import Example
 from quorum.schemas.base import NS_PER_S
 from quorum.strategies.indicator_columns import IndicatorColumns

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Sequence
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import calendars, clocks
-from quorum.agents.common.frame import BAR, Frame
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt, shown
+from quorum.market.calendar import calendars, clocks
+from quorum.market.frame import BAR, Frame
 from quorum.research.learning.data.examples import Example, Kind
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument

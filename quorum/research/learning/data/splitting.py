@@ -12,9 +12,9 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
 from quorum.agents.text.similarity import DIMENSIONS, sketch
 from quorum.connectors.voters.finance.features import tokens
+from quorum.market.frame import Floats
 from quorum.research.learning.data.examples import SPLITS, Example, Split
 from quorum.research.learning.data.headlines import split_of
 

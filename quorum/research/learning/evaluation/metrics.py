@@ -10,8 +10,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.common.accuracy import BINS
-from quorum.agents.common.frame import Floats, Ints
+from quorum.agents.state.accuracy import BINS
+from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.bootstrap import Resamples, interval_of
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.learning.card import Metric

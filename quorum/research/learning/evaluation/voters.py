@@ -13,10 +13,10 @@ import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short_prompt import VOTES, opinion_of, short_prompt
 from quorum.connectors.voters import Opinion, Voter
+from quorum.market.frame import Floats, Ints
 from quorum.research.learning.card import Metric
 from quorum.research.learning.data.examples import Example
 from quorum.research.learning.evaluation.metrics import rate

@@ -22,7 +22,7 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import Gateway
 from tests.support.agents.builders import BTC as LIVE_BTC
 from tests.support.cli.commands import quorum
 from tests.support.cli.own_voters import REPLAY, TEST, _in_an_empty_folder, succeeds, write_book  # noqa: F401

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.common.frame import Floats
+from quorum.market.frame import Floats
 from quorum.strategies.indicator_columns import IndicatorColumns
 
 

@@ -17,8 +17,8 @@ from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
-from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feed_host import FeedAlert, HostSink
+from quorum.streams.supervisor.monitoring.metrics import FeedMeter
+from quorum.streams.workers.feeds.feed_host import FeedAlert, HostSink
 
 START_S = 1_704_067_200
 """A Monday's midnight. Other times are seconds since then."""

@@ -22,7 +22,7 @@ from quorum.connectors.feeds.settings import FilesFeed, NewsApiFeed, RssFeed, We
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, Webhook, sign
 from quorum.connectors.feeds.x import X
 from quorum.connectors.text_cleaning import address_id, text_hash
-from quorum.streams.processing.file_feed import Files
+from quorum.streams.workers.feeds.file_feed import Files
 from tests.support.connectors.bound import bind
 from tests.support.connectors.feeds import text_servers as servers
 from tests.support.connectors.feeds.recorded_texts import COUNT, KEYS, RecordedText, articles, tweets

@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account, IbContract
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
-from quorum.streams.supervision import Threads
+from quorum.streams.supervisor.restart_loop import Threads
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Call, FaultError, Faults

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorum.agents.breakers.windows import fall_pct
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.risk.permits import awaiting_person
+from quorum.agents.state.snapshot import NEVER
 from quorum.reports.state import BookState
 from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline

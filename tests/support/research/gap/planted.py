@@ -12,10 +12,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import RunningBook
+from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.voters import VOTERS
+from quorum.market.frame import Frame
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF, TARGETS_RANK
 from quorum.replay.exchange.simulated import SimulatedExchange

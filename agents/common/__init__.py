@@ -1,1 +1,0 @@
-"""Records, tables and arithmetic that the agents share."""

@@ -1,0 +1,98 @@
+"""Margin and liquidation prices of linear perpetuals and futures, for risk, the simulated exchange and the views.
+
+A book's `cash` pays the full notional of every position, as on spot. A margin account's balance is therefore cash plus
+the cost of its contracts. Spot positions are paid in full and are no collateral.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+from quorum.ledger.money import (
+    ONE,
+    ZERO,
+    add,
+    divide,
+    exact,
+    level_on_tick,
+    magnitude,
+    multiply,
+    percent_of,
+    price_step,
+    subtract,
+)
+from quorum.schemas.book.instrument import Instrument
+
+
+class Holding(NamedTuple):
+    """A position at its last price. Quantity and cost are negative if it is short."""
+
+    instrument: Instrument
+    quantity: Decimal
+    cost: Decimal
+    price: Decimal
+    rate: Decimal = ONE
+    """Converts the price into the currency of `cost`, which all amounts are in."""
+
+    @property
+    def is_cross(self) -> bool:
+        """Whether the position is a cross-margined derivative, so that the whole account is its collateral."""
+        return self.instrument.kind != "spot" and self.instrument.margin_mode == "cross"
+
+    @property
+    def value(self) -> Decimal:
+        """Signed notional."""
+        value = multiply(multiply(self.quantity, self.instrument.multiplier), self.price)
+        return value if self.rate is ONE else multiply(value, self.rate)
+
+    @property
+    def margin(self) -> Decimal:
+        """Initial margin: at the last price for a cross position, else what was set aside at the entry."""
+        return divide(magnitude(self.value if self.is_cross else self.cost), self.instrument.leverage)
+
+    @property
+    def maintenance(self) -> Decimal:
+        """Maintenance margin."""
+        return percent_of(magnitude(self.value), exact(self.instrument.maintenance_margin_pct))
+
+
+def available(cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
+    """Return the margin that is free for a new position. Only the unrealized PnL of cross positions counts."""
+    for holding in holdings:
+        cash = add(cash, subtract(holding.value if holding.is_cross else holding.cost, holding.margin))
+    return cash
+
+
+def cushion(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
+    """Return by how much the margin behind one of the `holdings` exceeds its maintenance margin."""
+    if not holding.is_cross:
+        return subtract(add(holding.margin, subtract(holding.value, holding.cost)), holding.maintenance)
+    for each in holdings:
+        cash = add(cash, subtract(each.value, each.maintenance) if each.is_cross else subtract(each.cost, each.margin))
+    return cash
+
+
+def price_after(holding: Holding, used: Decimal) -> Decimal:
+    """Return the price at which a position has lost a given amount of its spare margin. The result may be negative."""
+    unit = holding._replace(price=ONE, rate=holding.rate or ONE)
+    above, below = subtract(unit.value, unit.maintenance), add(unit.value, unit.maintenance)
+    first, second = (below, above) if holding.price < ZERO else (above, below)  # maintenance grows again beyond zero
+    price = subtract(holding.price, divide(used, first))
+    return price if (price < ZERO) == (holding.price < ZERO) else divide(multiply(price, first), second)
+
+
+def liquidation_price(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal | None:
+    """Return the price at which one of the `holdings` is liquidated if no other price moves; None if there is none.
+
+    It is rounded to a tick on the side that is reached first.
+    """
+    if holding.instrument.kind == "spot":
+        return None
+    price, is_long = price_after(holding, cushion(holding, cash, holdings)), holding.quantity > ZERO
+    tick = price_step(price, holding.instrument.tick_size)
+    if price <= ZERO and holding.instrument.kind == "future":
+        level = level_on_tick(magnitude(price), tick, -1 if is_long else 1)
+        return level and level.copy_negate()
+    return None if is_long and price <= ZERO else level_on_tick(price, tick, 1 if is_long else -1)

@@ -1,0 +1,57 @@
+"""The role `alerts` on an embedded log."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Generator, Sequence
+from itertools import chain
+
+from quorum.schemas.topics import JOURNAL
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.store import Cursor
+from quorum.streams.workers.alerts.alerting import (
+    FIRST_SCAN_NS,
+    MARKS_NS,
+    NOTICES,
+    POLL_S,
+    PORTFOLIO,
+    READ,
+    SCANNED,
+    Alerting,
+)
+from quorum.streams.workers.alerts.delivery import Dispatch
+from quorum.streams.workers.alerts.outbox import Change, Outbox
+
+
+class Alerter(Alerting):
+    """The alerts role for a SQLite log: scans it for problems and fills, and sends notifications."""
+
+    def __init__(self, event_log: EmbeddedLog, dispatch: Dispatch) -> None:
+        super().__init__(event_log, dispatch)
+        self._store = event_log.store
+
+    def _open_outbox(self) -> Outbox:
+        return Outbox(self._dispatch.routes, self._record, self._event_log.events(NOTICES, ""))
+
+    def _record(self, changes: Sequence[Change]) -> None:
+        events = [(NOTICES, change) for change in changes if not isinstance(change, str)]
+        self._store.append(
+            events, time.time_ns(), deleted=[f"{NOTICES}/{key}" for key in changes if isinstance(key, str)]
+        )
+
+    def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+        store, now = self._store, time.time_ns()
+        after = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
+        scanned = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED} | outbox.offsets
+        marks = min(scanned[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
+        cursor = Cursor(store, after | scanned | {PORTFOLIO: marks})
+        while True:
+            for row in chain.from_iterable(cursor.catch_up()):
+                if row.topic == JOURNAL:
+                    self._conditions.on_journal(row.value, row.written_at)
+                else:
+                    is_new = row.topic in SCANNED and row.position > scanned[row.topic]
+                    self._on_event(store.event(row), outbox, is_new=is_new)
+            self._offsets = {topic: cursor.after[topic] for topic in SCANNED}
+            yield True
+            time.sleep(POLL_S)

@@ -1,0 +1,123 @@
+"""Moves the old rows of an embedded log to Parquet, beside the desk.
+
+    write a segment's files ─▶ read them back ─▶ list them in the log ─▶ delete their rows ─▶ upload them
+
+Each step can be repeated, and none deletes what the one before has not made durable. So a kill, a full disk or an
+outage of S3 only delays it. All that an ordinary start reads stays in SQLite.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from logging import getLogger
+
+from quorum.display.output import printable
+from quorum.schemas.base import NS_PER_DAY, derived_event
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.schemas.topics import JOURNAL, SNAPSHOTS
+from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedWatcher
+from quorum.streams.transports.embedded.parts import Row
+from quorum.streams.transports.embedded.segment_writer import write_in_child
+from quorum.streams.transports.embedded.store import INPUTS
+from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS
+
+RECENT_NS = 2 * NS_PER_DAY
+"""Age in ns up to which events stay in SQLite instead of being archived.
+
+The gateway, the alerts and the web UI read a little over a day of history when they start.
+"""
+SEGMENT_BYTES = 8 << 20
+"""Size of a segment's events, which are in memory while it is written."""
+LOOK_S, RETRY_S, PAUSE_S = 10.0, 60.0, 0.005
+log = getLogger("quorum.archiver")
+
+
+class Archiver(Part):
+    """Moves old events from a book's SQLite log to Parquet files. It runs in the process that runs the book."""
+
+    def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], lake: str = "") -> None:
+        """`lake` is an absolute path or `s3://BUCKET/PREFIX`. Without it, new files stay in the book's folder."""
+        self._log, self._store, self._lake, self._clock = event_log, event_log.store, event_log.store.lake, clock
+        self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
+        self._is_tidy, self._alerted_on = False, 0
+        self._end: Row | None = None
+        """The last row of the next segment, once that is known."""
+
+    def turns(self) -> Turns:
+        """Move old events to Parquet at intervals, until stopped.
+
+        A failure causes an alert and a later retry. The process stays healthy, because a restart of the book would not
+        help.
+        """
+        while True:
+            yield LOOK_S
+            try:
+                for _ in self.steps():
+                    yield PAUSE_S
+            except (QuorumError, OSError) as error:
+                self._report(error)
+                yield RETRY_S
+
+    def steps(self) -> Iterator[None]:
+        """Archive, delete and upload the rows that are due, yielding between short steps.
+
+        Raises LogError, StoreError or OSError.
+        """
+        if not self._is_tidy:
+            yield from self._store.prune()  # first, because it makes room
+        while self._write_segment():
+            self._is_tidy = False
+            yield from self._store.prune()
+        if not self._is_tidy and self._store.newest_manifest():
+            EmbeddedWatcher.save(self._store)  # an upgrade may have made the last one useless
+            yield from self._upload()
+        self._is_tidy = True
+
+    def _needed_from(self) -> int:
+        """Return the first position that a start may read."""
+        store = self._store
+        saved, waiting = store.last(SNAPSHOTS), store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        remembered = store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)
+        return min(remembered, saved.position if saved else 0, *(row.position for row in waiting))
+
+    def _write_segment(self) -> bool:
+        """Write the next segment if it is full. Its end depends only on the rows, so a repeat writes the same files."""
+        if not (needed := self._needed_from()):
+            return False
+        previous = self._store.newest_manifest()
+        first = previous.last + 1 if previous else 1
+        if not self._end or self._end.position < first:
+            self._end = self._store.row_after_bytes(first, SEGMENT_BYTES)
+        end = self._end
+        if not end or end.written_at > self._clock() - RECENT_NS or end.position >= needed:
+            return False
+        EmbeddedWatcher.save(self._store)  # while its rows are still at hand
+        self._store.add_segment(write_in_child(self._store, first, end.position))
+        return True
+
+    def _upload(self) -> Iterator[None]:
+        """Bring all files to the lake, each manifest after its files. Then delete the copies in the book's folder."""
+        if not self._place:
+            return
+        local = {each.key for each in self._lake.local.list("")}
+        for file in self._store.files():
+            if file.place != self._place:
+                self._lake.write(file.name, self._lake.read(file), self._place)
+                self._lake.read(moved := file._replace(place=self._place))
+                self._store.relocate(moved)
+                yield
+            if file.name in local:
+                self._lake.local.delete(file.name)
+
+    def _report(self, error: Exception) -> None:
+        """Log a failure, and raise an alert once a day. The sentinel reports a log that cannot be written."""
+        now, book = self._clock(), self._log.book
+        text = printable(f"old events stay on this disk until they can be archived: {error}")[:MAX_NOTE_CHARS]
+        log.warning(text)
+        if (day := now // NS_PER_DAY) != self._alerted_on and not self._store.failure:
+            alert = derived_event(AlertRaised, book, "archiver", now, book=book, at=now, severity="warning", text=text)
+            self._log.publisher(self._clock).publish([alert])
+            self._alerted_on = day

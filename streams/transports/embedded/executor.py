@@ -1,0 +1,128 @@
+"""Runs the executor of a real account for a book whose log is in SQLite.
+
+The lock on the book's folder prevents a second executor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from copy import deepcopy
+from itertools import chain
+
+from quorum.agents.executor.core import replayed
+from quorum.agents.executor.messages import Halt
+from quorum.agents.executor.state import State
+from quorum.agents.executor.trades import forget_booked
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.events.operations import ExecutorReported
+from quorum.schemas.topics import CONTROL, EXECUTORS, FILLS, ORDERS, PROGRESS
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.embedded.cache import Cache
+from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedTail
+from quorum.streams.transports.embedded.store import Cursor, Store
+from quorum.streams.workers.executor.live_executor import Executing, halt_of
+from quorum.streams.workers.sequencer.clock import SteadyClock
+
+SAVE_EVERY_EVENTS = 1_000
+REMEMBERED_EVENTS = 10_000
+"""Number of events among which a saved state recognizes a repeat. Unlike Kafka, the file itself repeats none."""
+
+
+class VenueExecutor(Executing):
+    """Executes the book's orders at one venue."""
+
+    def __init__(
+        self,
+        event_log: EmbeddedLog,
+        book: Book,
+        name: str,
+        venue: Venue,
+        health: Health,
+        clock: SteadyClock,
+        check: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Until `check` raises no VenueError, the executor only reports that error."""
+        super().__init__(event_log, book, name, venue, health, clock)
+        self._store, self._check = event_log.store, check
+
+    def _check_account(self) -> None:
+        with self._standby.turn:
+            self._check()
+
+    def _take_over(self) -> DriverLog:
+        return DriverLog(self._store, self._clock, self._name)
+
+    def _halts(self) -> Halts:
+        return Halts(self._store, self._event_log.deployment())
+
+
+class DriverLog:
+    """The executor's log in SQLite. Each order is recorded on disk before it is sent to the venue."""
+
+    def __init__(self, store: Store, clock: Callable[[], int], venue: str) -> None:
+        self._store, self._clock = store, clock
+        self._cursor, self._cache = (
+            Cursor(store, {ORDERS: 0, FILLS: 0}),
+            Cache(store, f"executor-{venue}", (ORDERS, FILLS)),
+        )
+        self._start: State | None = None
+        self._unsaved = 0
+
+    def replayed(self, start: State) -> State:
+        """Return the executor's state after replaying the log from `start`.
+
+        A cached replay with the same `start` is continued and saved again. The cache holds only what follows from the
+        log, never the running driver's state.
+        """
+        saved: tuple[State, State, list[tuple[type[Event], str]], dict[str, int]] | None = self._cache.load()
+        if not saved or saved[0] != start:
+            saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
+        self._start, state, known, self._cursor.after = saved
+        events, applied, self._unsaved = self.read(), dict.fromkeys(known), 0
+        replayed(state, events, applied)
+        if len(events) >= SAVE_EVERY_EVENTS:
+            for inst in state.instruments.values():
+                forget_booked(inst)
+            self._cache.save((start, state, list(applied)[-REMEMBERED_EVENTS:], self._cursor.after))
+        return state
+
+    def read(self) -> list[Event]:
+        rows = sorted(chain.from_iterable(self._cursor.catch_up()), key=lambda row: row.topic == FILLS)
+        return list(map(self._store.event, rows))
+
+    def new_orders(self) -> EmbeddedTail:
+        return EmbeddedTail(self._store, {ORDERS: self._cursor.after[ORDERS]})
+
+    def append(self, events: Sequence[Event]) -> None:
+        self._store.append([(FILLS, event) for event in events], self._clock())
+        self._unsaved += len(events)
+        metrics.executed(events)
+
+    def report(self, report: ExecutorReported) -> None:
+        self._store.append([(EXECUTORS, report)], self._clock())
+        if self._start and self._unsaved >= SAVE_EVERY_EVENTS:  # here, no placement waits to be sent
+            self.replayed(self._start)
+
+
+class Halts:
+    """Reads pause and kill commands that the desk may not have processed yet.
+
+    Reading a command twice is harmless, because it affects only what was decided before it was given.
+    """
+
+    def __init__(self, store: Store, deployment: str) -> None:
+        progress = store.last(PROGRESS)
+        start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS) if progress else 0
+        self._store, self._deployment, self._cursor = store, deployment, Cursor(store, {CONTROL: start})
+
+    def poll(self, book: Book, now: int) -> Iterator[Halt]:
+        for row in self._cursor.read():
+            if halt := halt_of(self._store.event(row), book, self._deployment, row.written_at, now):
+                yield halt
+
+    def close(self) -> None:
+        """Do nothing, because this reader holds no connection."""

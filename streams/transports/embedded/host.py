@@ -1,0 +1,391 @@
+"""Sequencer, desk and paper executor of one book, as three steps of one turn.
+
+    inputs ─▶ Intake, Entries ─▶ BookHost ─▶ strategy ─▶ BookHost ─▶ PaperBook ─▶ one commit
+
+The steps are those of the roles on Kafka. A turn's entries and all that follows from them are committed together, and
+nobody sees them before. So the log never has an order without its cause. If a commit fails, the state in memory is
+dropped and built again from the log, as after a crash.
+
+In a busy market, a turn on which nobody acts waits for a later turn's commit, so the disk is free for an order.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from logging import getLogger
+from operator import attrgetter
+from typing import cast
+
+from quorum.agents.state.snapshot import NEVER
+from quorum.replay.code_version import Software, this_software
+from quorum.runtime.thread_priority import urgent
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
+from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
+from quorum.streams.pace import TICK_NS
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
+from quorum.streams.transports.embedded.inbox import Inbox
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.parts import record_of
+from quorum.streams.transports.embedded.store import INPUTS, PAGE, POLL_S, Cursor, Row
+from quorum.streams.transports.raw_records import Record, own_record, read_head, refusal
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
+from quorum.streams.workers.sequencer.clock import JournalClock
+from quorum.streams.workers.sequencer.entries import Entries, crash_alert
+from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, Intake, alert_about
+from quorum.streams.workers.strategy.attached import AttachedStrategies
+from quorum.streams.workers.strategy.worker import Batch
+
+SNAPSHOT_EVERY_NS = 60 * NS_PER_S
+HOLD_S = 0.02
+"""Longest delay, in seconds, of a commit that writes only to the non-urgent topics in `_MAY_WAIT`."""
+_MAY_WAIT = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
+Written = list[tuple[str, Event]]
+"""Events to store, each with its topic."""
+log = getLogger("quorum.desk")
+
+
+@dataclass
+class Uncommitted:
+    """What the host has read and produced since its last commit."""
+
+    written: Written = field(default_factory=list)
+    emitted: list[Event] = field(default_factory=list)
+    """The uncommitted events that the desk has produced."""
+    queued: int = 0
+    """Number of records that were read from the inbox."""
+    inputs_read: int = 0
+    """Position of the last stored input that was read; 0 if none was."""
+    topics: list[str] = field(default_factory=list)
+    """The topic of each record that was read."""
+
+    def add(self, written: Written, records: Iterable[Record], queued: int, stored: Sequence[Row]) -> None:
+        """Add what one iteration of the host's loop has read and produced."""
+        self.written += written
+        self.topics += (record.topic for record in records)
+        self.queued += queued
+        self.inputs_read = stored[-1].position if stored else self.inputs_read
+
+
+class Trading:
+    """A book's desk and its paper account, restored from the snapshots and the journal in its SQLite log."""
+
+    def __init__(self, event_log: EmbeddedLog, now: int) -> None:
+        """Restore both from their snapshots, and repeat the journal since. This writes nothing."""
+        self._log, store = event_log, event_log.store
+        self.desk, self.account, self.position = self._restore()
+        self._has_account = True
+        self._differences: list[Event] = []
+        produced = chain.from_iterable(store.pages({PAPER_FILLS: self.position}))
+        self.account.mark_produced([each for each in map(store.event, produced) if isinstance(each, Answer)])
+        if progress := store.last(PROGRESS):
+            self._repeat(cast("JournalProcessed", store.event(progress)), now)
+
+    def _restore(self) -> tuple[BookHost, PaperBook, int]:
+        """Return both, and the position in the log after which their journal continues."""
+        store, name = self._log.store, self._log.book
+        desk, account = BookHost(name), PaperBook(name, is_live=True)
+        saved, saved_account = store.last(SNAPSHOTS), store.last(ACCOUNTS)
+        if saved and saved_account:
+            state, account_state = (cast("StateSaved", store.event(row)) for row in (saved, saved_account))
+            if state.seq == account_state.seq and desk.restore(state) and account.restore(account_state):
+                return desk, account, saved.position
+            log.warning("snapshots cannot be used, so the whole journal is repeated", extra={"book": name})
+        desk = BookHost(name)
+        for change in (each for each in self._log.events(BOOKS, name) if isinstance(each, SoftwareChanged)):
+            if (software := Software(change.version, change.code_sha256)) != this_software():
+                desk.software = software
+        return desk, PaperBook(name, is_live=True), 0
+
+    def _repeat(self, published: JournalProcessed, now: int) -> None:
+        """Repeat the entries whose output is stored, and stop the book if they lead to another."""
+        store, desk = self._log.store, self.desk
+        for rows in store.pages({JOURNAL: self.position}):
+            decided = [(row, entry) for row in rows if (entry := store.event(row)).seq <= published.seq]
+            self.decide([entry for _, entry in decided], {entry.seq: row.written_at for row, entry in decided}.get)
+            self.position = decided[-1][0].position if decided else self.position
+            if len(decided) < len(rows) or desk.failure:
+                break
+        if desk.processed().id != published.id:
+            desk.stop(desk.takeover_error(published), now)
+
+    def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
+        """Pass journal entries to the desk and return the events that it produces.
+
+        The paper account receives each order as of the time at which the entry that caused it was committed.
+        """
+        emitted = self.desk.feed(entries)
+        if self._has_account:
+            try:
+                self._execute([entry for entry in entries if entry.seq <= self.desk.seq], emitted, sent_at)
+            except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
+                log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
+                self._has_account, self._differences = False, [self.account.given_up(error, self.desk.now)]
+        return emitted
+
+    def _execute(
+        self, entries: Sequence[Event], emitted: Sequence[Event], sent_at: Callable[[int], int | None]
+    ) -> None:
+        account = self.account
+        for entry in entries:
+            account.add_entry(0, entry)
+        for event in emitted:
+            if (topic := TOPIC_OF[type(event)]) == ORDERS:
+                account.add_order(0, cast("Order", event), sent_at(event.seq) or 0)
+            elif topic == BOOKS:
+                account.add_decision(0, event)
+        account.update_progress(self.desk)
+        account.advance()
+
+    def answers(self, now: int) -> Sequence[Event]:
+        """Return the paper account's fills and other answers that are due by `now`, in ns.
+
+        If the account has failed, the next call returns an event that halts the book, and later calls return nothing.
+        """
+        differences, self._differences = self._differences, []
+        return self.account.release(max(now, self.account.now)) if self._has_account else differences
+
+    @property
+    def due(self) -> int:
+        """Time of the paper account's next fill or other answer, in ns; `NEVER` if none is pending."""
+        return self.account.due if self._has_account else NEVER
+
+    @property
+    def can_be_saved(self) -> bool:
+        """Whether the desk and the paper account are both working. If not, their last snapshots are kept."""
+        return self.desk.running.desk is not None and self._has_account and not self.desk.failure
+
+
+class Host(Part):
+    """Runs the sequencer, the desk and the paper executor of one book in one thread, on its SQLite log.
+
+    The process must hold the lock on the book's folder.
+    """
+
+    def __init__(
+        self,
+        event_log: EmbeddedLog,
+        clock: Callable[[], int] = time.time_ns,
+        latest: Callable[[], int] | None = None,
+        strategy: AttachedStrategies | None = None,
+    ) -> None:
+        """`clock` returns the time in ns, and `latest` the latest time that senders may legitimately use."""
+        self._log, self._store, self._name = event_log, event_log.store, event_log.book
+        self._steady, self._latest = clock, latest or clock
+        self._strategy = strategy
+        self.inbox = event_log.inbox = event_log.inbox or Inbox()
+        self._sequenced, self._decided = metrics.SequencerMeter(0), metrics.DeskMeter(0)
+
+    def turns(self) -> Turns:
+        """Recover from the log, then journal and process inputs until stopped or until the book is retired.
+
+        Raises LogError if the SQLite file fails, and ReplacedError if it is deleted or replaced.
+        """
+        self.recover()
+        self._report_crash()
+        self._store.watch(self._inputs, is_watching=True)
+        try:
+            with until_stopped():
+                while not self.trading.desk.running.is_retired:
+                    yield 0
+                    due = min(self._next_tick, self.trading.due, self.trading.desk.due)
+                    longest_s = HOLD_S if self._open.written else POLL_S
+                    self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, longest_s))
+                    self.inbox.wake.clear()
+                    with urgent():
+                        self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
+            self.turn(is_last=True)
+            self._store.mark_running(is_running=False)
+        finally:
+            self._inputs.close()
+
+    # Recovery
+
+    def recover(self) -> None:
+        """Rebuild the state of the sequencer, the desk and the paper account from the log. Call it before `turn`."""
+        store = self._store
+        if self._strategy:
+            self._strategy.forget()
+        self._entries, self._intake = Entries(), Intake(())
+        self._intake.deployment = self._log.deployment()
+        self._settings: Book | None = None
+        self._open, self._committed_s = Uncommitted(), 0.0
+        identities: list[str] = []
+        for heads in store.entries(read_head, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
+            self._entries.seqs[heads[-1].book] = heads[-1].seq
+            identities += map(self._entries.recall, heads)
+        self._intake.remember(identities)
+        self._clock = JournalClock(self._steady, self._entries.last.get(self._name, 0))
+        self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        self._inputs.wake = self.inbox.wake
+        saved = store.last(SNAPSHOTS)  # counted from this start, a book that keeps crashing would never be saved
+        self._next_tick, self._next_snapshot = 0, saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
+        self._sequenced.resume(self._entries.seqs)
+        self._resume_trading()
+
+    def _report_crash(self) -> None:
+        """Warn if the last host has not shut down, because its process has died or its disk has failed."""
+        last = self._entries.last.get(self._name)
+        if last and self._store.fact("is_running"):
+            now = self._steady()
+            self._store.append(_with_topics([crash_alert(self._name, last, now)]), now)
+        self._store.mark_running(is_running=True)
+
+    def _resume_trading(self) -> None:
+        """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
+        store, now = self._store, self._clock()
+        self.trading = trading = Trading(self._log, now)
+        self._has_decided = False
+        desk = trading.desk
+        self._decided.caught_up([desk])
+        if desk.failure:
+            log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": desk.failure.error})
+            store.append(_with_topics([desk.failure]), now)
+        elif desk.seq and desk.software != this_software():
+            log.warning("another software version has taken over", extra={"book": desk.name, "seq": desk.seq})
+            store.append(_with_topics(desk.switch_software()) + self._snapshots(), now)
+        for rows in () if desk.failure else store.pages({JOURNAL: trading.position}):
+            store.append(self._decide(list(map(store.event, rows)), now) + self._progress(), now)
+        self._follow_settings()
+
+    # One turn
+
+    def turn(self, *, is_last: bool = False, may_hold: bool = False) -> None:
+        """Journal the waiting inputs and any clock tick that is due, run the desk on them, and commit.
+
+        `is_last` also saves the snapshots. With `may_hold`, a turn without urgent output leaves its commit to a later
+        turn, and inputs from other processes may wait up to `HOLD_S`.
+        """
+        may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
+        stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)
+        records = [*queued, *map(record_of, stored)]
+        now = self._clock()
+        entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
+        if max(len(stored), len(queued)) == PAGE:
+            self.inbox.wake.set()  # clock entries wait until no older inputs are left
+        elif now >= self._next_tick or self._entries.last.get(self._name, 0) < self.trading.desk.due <= now:
+            self._next_tick = now - now % TICK_NS + TICK_NS
+            if self._settings:
+                self._entries.append_clock(self._name, now, entries)
+        written = self._journal(entries, letters, now)
+
+        # The strategy's answer joins the bar in this commit, and with it the order.
+        is_asked = bool(entries) and self.trading.desk.awaits_strategy
+        if is_asked and self._strategy and max(len(stored), len(queued)) < PAGE:
+            targets = self._strategy.ask(_entries_in(self._open.written + written))
+            entries, refused = self._sequence([own_record(TARGETS, each, 0, now) for each in targets], now)
+            written += self._journal(entries, refused, now)
+            letters += refused
+
+        if answers := self.trading.answers(now):
+            own = [own_record(PAPER_FILLS, each, 0, now + n) for n, each in enumerate(answers)]
+            entries, refused = self._sequence(own, now)
+            written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(entries, refused, now)
+            records, letters = records + own, letters + refused
+            metrics.executed(answers)
+        if self._settings and self._settings.accounts:
+            written += _with_topics(self.trading.desk.overdue_exits())
+        if is_last or now >= self._next_snapshot:
+            written += self._snapshots()
+        self._open.add(written, records, len(queued), stored)
+        desk = self.trading.desk
+        is_urgent = is_asked or desk.failure or desk.awaits_strategy
+        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not is_urgent
+        if may_hold and can_wait and not self.inbox.is_awaited:
+            return
+        self._commit(now)
+        self._follow_settings()
+        self._sequenced.wrote(self._entries.seqs, letters)
+        self._decided.sent(self._steady())
+
+    def _journal(self, entries: Sequence[Event], letters: Iterable[RecordRefused], now: int) -> Written:
+        """Return entries and dead letters, a clock entry if the desk now has to decide, and all that follows."""
+        written: Written = [(JOURNAL, entry) for entry in entries]
+        for letter in letters:
+            written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
+        written += self._decide(entries, now)
+        if (desk := self.trading.desk).due <= desk.now:
+            tick: list[Event] = []
+            self._entries.end_moment(self._name, tick)
+            written += _with_topics(tick) + self._decide(tick, now)
+        return written
+
+    def _commit(self, now: int) -> None:
+        done, self._open = self._open, Uncommitted()
+        if done.written or done.inputs_read:
+            end = self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
+            self._committed_s = time.monotonic()
+            entries = _entries_in(done.written)
+            if entries and self._strategy:
+                self._strategy.take(Batch(entries, end))
+        self.inbox.remove(done.queued)
+        self._sequenced.processed(done.topics)
+        self._decided.processed(self._name, self.trading.desk.seq, self.trading.desk.now, done.emitted)
+
+    def _progress(self) -> Written:
+        """Return the desk's report, if it has taken entries since the last one. It ends each commit of its output."""
+        if not self._has_decided:
+            return []
+        self._has_decided, progress = False, self.trading.desk.processed()
+        metrics.show_value(progress)
+        return [(PROGRESS, progress)]
+
+    def _sequence(self, records: Iterable[Record], now: int) -> tuple[list[Event], list[RecordRefused]]:
+        """Return the entries of the records that concern the book, and the dead letters of those that are refused."""
+        entries: list[Event] = []
+        letters: list[RecordRefused] = []
+        latest = NEVER if self._clock.is_ahead else self._latest()
+        for record in records:
+            accepted = self._intake.accept(record, now, latest)
+            if isinstance(accepted, RecordRefused):
+                letters.append(accepted)
+            elif self._name in accepted[1]:
+                self._entries.append(accepted[0], self._name, now, entries)
+            elif accepted[1]:
+                letters.append(refusal(record, accepted[0].id, f"only the book {self._name} runs here", now))
+            else:
+                self._sequenced.unread(record.topic)
+        return entries, letters
+
+    def _decide(self, entries: Sequence[Event], now: int) -> Written:
+        """Return what follows from entries."""
+        desk = self.trading.desk
+        if not entries or self.trading.desk.failure:
+            return []
+        first = [] if desk.seq else [desk.software_event(entries[0].observed_at)]
+        emitted, self._has_decided = self.trading.decide(entries, lambda _: now), True
+        self._open.emitted += emitted
+        if failure := desk.failure:
+            log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
+        return _with_topics([*first, *emitted])
+
+    def _snapshots(self) -> Written:
+        """Return the states of account and desk, if they reflect all entries before their own positions."""
+        trading, self._next_snapshot = self.trading, 0
+        if not trading.can_be_saved or trading.desk.seq != self._entries.seqs.get(self._name):
+            return []
+        self._next_snapshot = self._clock() + SNAPSHOT_EVERY_NS
+        return _with_topics([trading.account.saved(Offsets()), trading.desk.saved()])
+
+    def _follow_settings(self) -> None:
+        """Accept the inputs that the book's present settings read."""
+        running = self.trading.desk.running
+        settings = running.desk.book if running.desk else None
+        if settings is None or settings is not self._settings:
+            self._settings, self._intake.running = settings, [settings] if settings else []
+            self._intake.set_books(self._intake.running, self._entries.seqs)
+
+
+def _with_topics(events: Iterable[Event]) -> Written:
+    return [(TOPIC_OF[type(event)], event) for event in events]
+
+
+def _entries_in(written: Written) -> list[Event]:
+    return [event for topic, event in written if topic == JOURNAL]

@@ -1,0 +1,76 @@
+"""Market data and texts on their way from this process's feeds to its journal.
+
+They are stored only there, so a price is written once. A crash loses what has waited here, as it would lose what is in
+a socket's buffer, and the feeds continue from the newest entries.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from itertools import islice
+
+from quorum.schemas.base import NS_PER_MS
+from quorum.streams.transports.raw_records import Record
+
+MAX_WAITING = 50_000
+
+
+class Inbox:
+    """An in-memory queue of input records, to which any thread may add.
+
+    The host removes records only after committing them, so a failed commit loses none.
+    """
+
+    def __init__(self) -> None:
+        self.wake = threading.Event()
+        """Set when a record arrives, or somebody begins to wait for one."""
+        self._records = deque[Record]()
+        self._changed = threading.Condition()
+        self._is_closed, self._awaited = False, 0
+        self._first = time.time_ns()
+        """Offset of the oldest record. Offsets name dead letters, so those of two processes must differ."""
+
+    def put(self, topic: str, value: bytes, now: int) -> int:
+        """Add a record, and return its offset. Raises BufferError if too many are waiting."""
+        with self._changed:
+            if len(self._records) >= MAX_WAITING:
+                raise BufferError
+            offset = self._first + len(self._records)
+            self._records.append(Record(topic, 0, offset, now // NS_PER_MS, value))
+        self.wake.set()
+        return offset
+
+    def oldest(self, count: int, skipped: int = 0) -> list[Record]:
+        """Return up to `count` records after the first `skipped`, without removing them."""
+        with self._changed:
+            return list(islice(self._records, skipped, skipped + count))
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a thread is waiting in `wait_past` for a record to be committed."""
+        return self._awaited >= self._first
+
+    def remove(self, count: int) -> None:
+        """Drop the oldest records."""
+        with self._changed:
+            for _ in range(count):
+                self._records.popleft()
+            self._first += count
+            self._changed.notify_all()
+
+    def close(self) -> None:
+        """Wake all waiting threads, because the host has stopped and will commit no more records."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+
+    def wait_past(self, offset: int, wait_s: float) -> bool:
+        """Wait up to `wait_s` for the record at `offset` to be committed and removed, and return whether it was."""
+        with self._changed:
+            if wait_s and offset >= self._first:
+                self._awaited = max(self._awaited, offset)
+                self.wake.set()
+            self._changed.wait_for(lambda: self._first > offset or self._is_closed, wait_s)
+            return self._first > offset

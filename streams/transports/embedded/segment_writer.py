@@ -1,0 +1,67 @@
+"""Writes the files of a segment, in a process of its own.
+
+Arrow and its buffers take 90 MB that a process never gives back, and the desk would have to share its interpreter.
+The writer only reads the log, and a repeat writes the same files, so one that outlives its parent does no harm.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+import msgspec
+
+from quorum.archive.lake.chain_elements import File, digest_of, file_of
+from quorum.schemas.codec import UNREADABLE, encode
+from quorum.schemas.errors import LogError, QuorumError
+from quorum.streams.transports.embedded.parts import MANIFESTS, Manifest, PartFile, Row, parquet_of, rows_of
+from quorum.streams.transports.embedded.store import Store
+
+
+def write_in_child(store: Store, first: int, last: int) -> list[PartFile]:
+    """Run `write_segment` in a new process. Raises LogError or OSError."""
+    command = [sys.executable, "-P", "-m", __name__, str(store.folder), str(first), str(last)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, start_new_session=True)  # noqa: S603
+    if done.returncode:
+        raise LogError(done.stderr.strip().rpartition("\n")[2] or f"their writer ended with status {done.returncode}")
+    return msgspec.json.decode(done.stdout, type=list[PartFile])
+
+
+def write_segment(store: Store, first: int, last: int) -> list[PartFile]:
+    """Write the rows between two positions and their manifest, durably. Raises LogError, StoreError or OSError."""
+    groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
+    for row, stream in store.rows_between(first, last):
+        groups[row.topic, stream].append(row)
+    previous = store.newest_manifest()  # after the rows, of which a successor may have deleted some
+    if previous and previous.last >= first:
+        raise LogError(f"{store.folder}: the events from {first:,} on have already been archived")
+    files = dict(_write_file(store, first, *kind, rows) for kind, rows in sorted(groups.items()))
+    digest = previous.sha256 if previous else ""
+    data = encode(
+        Manifest(book=store.folder.name, first=first, next=last + 1, files=[*files.values()], previous=digest)
+    )
+    store.lake.write(name := f"{MANIFESTS}/{first:020d}.json", data)
+    return [*files, PartFile(name, digest_of(data), MANIFESTS, "", first, last)]
+
+
+def _write_file(store: Store, first: int, topic: str, stream: str, rows: list[Row]) -> tuple[PartFile, File]:
+    name = f"{topic}/{first:020d}{stream and '-'}{stream}.parquet"
+    try:
+        data = parquet_of(rows)
+    except UNREADABLE:
+        raise LogError(f"{store.folder}: an event for {name} is damaged; restore a backup") from None
+    store.lake.write(name, data)
+    file = PartFile(name, digest_of(data), topic, stream, first, rows[-1].position)
+    if rows_of(store.lake.read(file), topic) != rows:
+        raise LogError(f"{store.folder}: {name} does not give back its events; please report this")
+    return file, file_of(name, data, len(rows))
+
+
+if __name__ == "__main__":
+    try:
+        written = write_segment(Store(Path(sys.argv[1])), int(sys.argv[2]), int(sys.argv[3]))
+    except (QuorumError, OSError) as error:
+        sys.exit(str(error))
+    sys.stdout.buffer.write(msgspec.json.encode(written))

@@ -1,0 +1,95 @@
+"""The process of a book with an embedded log. The host starts first and stops last, because all other parts need it."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from operator import attrgetter
+
+from quorum.runtime.garbage_collection import tune_collector
+from quorum.schemas.errors import ReplacedError, UnprotectedError
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Part, Threads, restart_on_failure, supervise, why_failed
+from quorum.streams.supervisor.shutdown import END_S
+from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.host import Host
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.strategy import strategy_on
+from quorum.streams.workers.sequencer.clock import SteadyClock
+from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
+
+HOST = "desk"
+SWITCH_S = 0.0001
+"""Python's thread switch interval, in seconds.
+
+It is short because the host releases the interpreter lock at each SQL statement, and must get it back quickly.
+"""
+
+
+class Worker:
+    """Runs all roles of one book in this process, on its SQLite log. The process must hold the folder's lock."""
+
+    def __init__(self, event_log: EmbeddedLog, registry: Registry, health: Health, clock: SteadyClock) -> None:
+        self._log, self._registry, self._health, self._clock = event_log, registry, health, clock
+        self._strategy = strategy_on(event_log, clock)
+        self._host = Host(event_log, clock, clock.latest, self._strategy)
+        self._replaced: ReplacedError | None = None
+        health.probe("clock", clock.reason)
+
+    @contextmanager
+    def deciding(self, stopping: threading.Event) -> Iterator[None]:
+        """Run the sequencer, the desk and the paper executor (the `Host`) in a thread during the block.
+
+        That thread sets `stopping` if the book retires or loses its file. Raises ReplacedError in the latter case.
+        """
+        sys.setswitchinterval(SWITCH_S)
+        tune_collector(has_batches=False)
+        with Threads(END_S) as threads:
+            threads.start(HOST, partial(self._decide, stopping))
+            yield
+        if self._replaced:
+            raise self._replaced
+
+    def _decide(self, stopping: threading.Event, stop: threading.Event) -> None:
+        def work() -> None:
+            self._health.running(HOST)
+            try:
+                self._host.run(stop)
+            except ReplacedError as error:
+                self._replaced = error
+
+        self._health.starting(HOST)
+        restart_on_failure(why_failed, self._health, HOST, work, stop)
+        self._host.inbox.close()
+        stopping.set()
+
+    def run(self, extra_parts: Mapping[str, Callable[[], Part]], stopping: threading.Event) -> None:
+        """Run the strategy, the gateway and further parts until `stopping` is set. Call this while `deciding`.
+
+        Raises an executor's UnprotectedError once all parts have ended.
+        """
+        registry, clock = self._registry, self._clock
+        registry.load()
+        parts: dict[str, Callable[[], Part]] = {
+            "registry": lambda: registry,
+            "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(Gateway, self._log, clock)),
+            "strategy": lambda: self._strategy,
+            **extra_parts,
+        }
+        dangers: list[str] = []
+
+        def work(name: str, make: Callable[[], Part], stop: threading.Event) -> None:
+            try:
+                supervise(why_failed, self._health, name, make, stop)
+            except UnprotectedError as error:
+                dangers.append(str(error))
+
+        with Threads(END_S) as threads:
+            for name, make in parts.items():
+                threads.start(name, partial(work, name, make))
+            stopping.wait()
+        if dangers:
+            raise UnprotectedError("; ".join(dangers))

@@ -1,0 +1,100 @@
+"""Reports missing rights and topics in one sentence: in the log, on the health page, and before the roles start.
+
+Kafka's clients do not report them clearly: some retry forever, others fail with a code that names no topic. This module
+therefore asks the brokers.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Collection, Iterable
+from concurrent.futures import Future
+from enum import Enum
+from logging import getLogger
+
+from confluent_kafka import KafkaError as Code
+from confluent_kafka import KafkaException, TopicCollection
+from confluent_kafka.admin import AclOperation, TopicDescription
+
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import Role
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Probe, Threads
+from quorum.streams.transports.kafka.cluster import DESCRIBE_TIMEOUT_S, Cluster, no_topic
+from quorum.streams.transports.kafka.permissions import (
+    TOPIC,
+    Right,
+    denied,
+    rights_of,
+)
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.topic_check import SettingsWatch
+
+RETRY_S = 5.0
+"""Seconds between checks while a right is missing."""
+EVERY_S = 30.0
+"""Seconds between checks once all rights are granted."""
+log = getLogger("quorum.rights")
+
+
+def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping: threading.Event) -> bool:
+    """Wait until this user has the rights that its roles need, then keep checking in the background.
+
+    Return False if `stopping` was set first. While a right or a topic is missing, the health page reports "not ready"
+    and the reason. From then on, the topics' settings are watched too.
+    """
+    topics = {right.name for role in roles for right in rights_of(role) if right.kind == TOPIC}
+
+    def check() -> str:
+        try:
+            missing, absent = missing_rights(kafka, roles), Cluster(kafka).absent(topics)
+        except (KafkaError, KafkaException):
+            return probe.reason  # the roles report a cluster that does not answer
+        reason = denied(kafka, [right._replace(name=kafka.name(right.name)) for right in missing]) if missing else ""
+        if absent and not reason:
+            reason = no_topic(kafka, absent)
+        if reason and reason != probe.reason:
+            log.error(reason)
+        elif probe.reason and not reason:
+            log.info("all required topics exist, and all required rights are granted now")
+        return reason
+
+    probe = Probe(check, EVERY_S)
+    health.probe("rights", lambda: probe.reason)
+    probe.reason = check()
+    while probe.reason and not stopping.wait(RETRY_S):
+        probe.reason = check()
+    Threads().start("rights", probe.run, stopping)
+    Threads().start("topic settings", SettingsWatch(kafka).run, stopping)
+    return not stopping.is_set()
+
+
+def missing_rights(kafka: Kafka, roles: Iterable[Role]) -> list[Right]:
+    """Return the topic rights that this user lacks for some roles.
+
+    Rights on groups and transactional ids are not checked, because looking up a group can be slow on a new cluster.
+    Missing ones are reported when they are used. Raises KafkaError or KafkaException if no broker answers.
+    """
+    rights = dict.fromkeys(right for role in roles for right in rights_of(role) if right.kind == TOPIC)
+    needed = [each for each in rights if each.operation != AclOperation.DESCRIBE_CONFIGS]  # no role waits for this one
+    admin = Cluster(kafka).admin
+    topics = TopicCollection(sorted({kafka.name(right.name) for right in needed}))
+    answers = admin.describe_topics(topics, include_authorized_operations=True, request_timeout=DESCRIBE_TIMEOUT_S)
+    allowed = {name: _allowed(answer) for name, answer in answers.items()}
+    return [
+        right
+        for right in needed
+        if (operations := allowed[kafka.name(right.name)]) is not None and right.operation not in operations
+    ]
+
+
+def _allowed(answer: Future[TopicDescription]) -> Collection[Enum] | None:
+    """Return the allowed operations; None if there is no such topic or the brokers do not reveal them."""
+    try:
+        return answer.result().authorized_operations
+    except KafkaException as error:
+        if error.args[0].code() == Code.TOPIC_AUTHORIZATION_FAILED:
+            return ()
+        if error.args[0].code() == Code.UNKNOWN_TOPIC_OR_PART:
+            return None
+        raise

@@ -1,0 +1,119 @@
+"""Lets aiokafka, the client under Faust, read records whose header names are not UTF-8.
+
+A broker stores such names. aiokafka raises on them while it unpacks a fetch, before any code of ours sees a record, and
+again after every restart. It has no setting or hook for this, so `install` replaces its class for a fetch's batches.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from logging import getLogger
+from typing import Any, NamedTuple
+
+from aiokafka import codec
+from aiokafka.consumer import fetcher
+from aiokafka.record.memory_records import MemoryRecords
+from aiokafka.record.util import decode_varint
+
+from quorum.schemas.wire import Headers
+from quorum.streams.supervisor.monitoring.logs import Repeats
+from quorum.streams.transports.kafka.records import LOST_HEADERS
+
+_LENGTH = struct.Struct(">8xi")
+"""The start of a batch, with the number of bytes that follow."""
+_HEAD = struct.Struct(">q13xh4xq22xi")
+"""A batch's first offset, attributes, first timestamp and number of records."""
+_DECOMPRESS = (bytes, codec.gzip_decode, codec.snappy_decode, codec.lz4_decode, codec.zstd_decode)
+log = getLogger("quorum.records.batches")
+log.addFilter(Repeats(exempt=""))
+
+
+def install() -> None:
+    """Patch aiokafka in this process so that its consumers can read records whose header names are not UTF-8."""
+    fetcher.MemoryRecords = _Batches
+
+
+class _Batches:
+    """The batches of a fetch. The last one may be cut off, and is then fetched again."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data, self._at = data, 0
+
+    def size_in_bytes(self) -> int:
+        return len(self._data)
+
+    def has_next(self) -> bool:
+        return self._at + _LENGTH.size <= len(self._data) and self._end() <= len(self._data)
+
+    def next_batch(self) -> _Batch:
+        start, self._at = self._at, self._end()
+        return _Batch(self._data[start : self._at])
+
+    def _end(self) -> int:
+        length: int = _LENGTH.unpack_from(self._data, self._at)[0]
+        return self._at + _LENGTH.size + length
+
+
+class _Batch:
+    """aiokafka's own batch, unless that cannot read the headers."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data, self._batch = data, MemoryRecords(data).next_batch()
+
+    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - aiokafka's own
+        return getattr(self._batch, name)
+
+    def __next__(self) -> object:
+        return next(self._batch)  # only for transaction markers, which the broker writes
+
+    def __iter__(self) -> Iterator[object]:
+        try:
+            return iter([*self._batch])
+        except UnicodeDecodeError:
+            log.warning("skipped headers whose names are not UTF-8", extra={"offset": self._batch.base_offset})
+            return _records(self._data)
+
+
+class _Record(NamedTuple):
+    offset: int
+    timestamp: int
+    key: bytes | None
+    value: bytes | None
+    headers: Headers
+    timestamp_type: int = 0
+    checksum: None = None
+
+
+class _Cursor:
+    def __init__(self, data: bytes) -> None:
+        self._data, self.at = bytearray(data), 0
+
+    def number(self) -> int:
+        number: int
+        number, self.at = decode_varint(self._data, self.at)
+        return number
+
+    def field(self) -> bytes | None:
+        size = self.number()
+        if size < 0:
+            return None
+        self.at += size
+        return bytes(self._data[self.at - size : self.at])
+
+
+def _records(batch: bytes) -> Iterator[_Record]:
+    """Yield the records of a batch, whose structure the broker has checked."""
+    first_offset, attributes, first_ms, count = _HEAD.unpack_from(batch)
+    cursor = _Cursor(_DECOMPRESS[attributes & 0b111](batch[_HEAD.size :]))
+    for _ in range(count):
+        cursor.number()  # the record's length
+        cursor.at += 1  # its attributes
+        timestamp, offset = first_ms + cursor.number(), first_offset + cursor.number()
+        key, value = cursor.field(), cursor.field()
+        pairs = [(cursor.field() or b"", cursor.field()) for _ in range(cursor.number())]
+        try:
+            headers: Headers = [(name.decode(), content) for name, content in pairs]
+        except UnicodeDecodeError:
+            headers = LOST_HEADERS
+        yield _Record(offset, timestamp, key, value, headers)

@@ -1,0 +1,154 @@
+"""Publishes events to their topics and confirms their delivery."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any
+from zlib import crc32
+
+from confluent_kafka import KafkaError as Code
+from confluent_kafka import KafkaException, Message, Producer
+
+from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import KafkaError, UnconfirmedError
+from quorum.schemas.events.operations import AlertRaised, RecordRefused
+from quorum.schemas.topics import TOPIC_OF, topic_for
+from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.transports.kafka.cluster import NO_TOPIC, no_topic
+from quorum.streams.transports.kafka.permissions import Right, denied
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.tokens import new_client
+from quorum.streams.transports.kafka.wire import BY_BOOK, PARTITIONS_OF, SPREAD
+
+CONFIRM_S = 30.0
+DENIED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
+"""Errors for a missing right to write. The second occurs if a user may write to no topic and so gets no producer id."""
+LINGER_MS = 1
+"""Milliseconds for which the producer waits to batch events into one request. `confirm` does not wait for it."""
+Header = tuple[str, str | bytes | None]
+ANY_PARTITION = -1
+"""Lets the client choose the partition by the key."""
+SHARED = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
+"""Topics that a less trusted role writes too. Whoever may write to a partition can fence any producer id there, by
+sending a batch under that id with a higher epoch. So these topics are written without one."""
+
+
+def produce(
+    producer: Producer,
+    topic: str,
+    event: Event,
+    partition: int,
+    *headers: Header,
+    **options: Any,  # noqa: ANN401 - the client's own
+) -> None:
+    """Queue an event's record. `topic` is the name on the cluster, and `headers` follow the event's own."""
+    producer.produce(topic, encode(event), key_of(event), partition, headers=[*headers_of(event), *headers], **options)
+
+
+def _partition_for(event: Event, topic: str) -> int:
+    """Return an event's partition. Where order matters, it stays the same when partitions are added."""
+    if topic in SPREAD:
+        return ANY_PARTITION
+    return partition_of(event.book) if event.book and topic in BY_BOOK else crc32(key_of(event)) % PARTITIONS_OF[topic]
+
+
+class Publisher:
+    """Publishes events to their Kafka topics, in order and without duplicates during its lifetime.
+
+    Alerts and dead letters (the `SHARED` topics) may be duplicated, because they are written without idempotence.
+    """
+
+    def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
+        """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
+        self._kafka, self._clock = kafka, clock
+        self._producers = [new_client(Producer, kafka.producer() | {"linger.ms": LINGER_MS})]
+        """The idempotent one, and one without an id once a `SHARED` topic needs it."""
+        self._failure: object = None
+        self._undelivered: Message | None = None
+        self._topic = ""
+        """Topic of the last event, by its name on the cluster."""
+        self.sent = 0
+
+    def send(self, event: Event, *headers: Header, is_watched: bool = True) -> None:
+        """Queue an event for its topic. Events of a book go to that book's partition.
+
+        Raises KafkaError if the broker did not accept an earlier event. With `is_watched=False`, this event gets no
+        delivery report, so its failure raises nothing. That is faster: the client gives up the interpreter lock for
+        each report, and a busy worker has to wait to get it back.
+        """
+        self._check()
+        topic = topic_for(event)
+        self._topic = self._kafka.name(topic)
+        partition = _partition_for(event, topic)
+        options = {"timestamp": self._clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}
+        with self._translate_denials():
+            produce(self._producer_for(topic), self._topic, event, partition, *headers, **options)
+        self.sent += 1
+        if self.sent % 1000 == 0:
+            self._producers[0].poll(0)
+
+    def publish(self, events: Iterable[Event]) -> None:
+        """Send events, and wait until they have been delivered. Raises KafkaError if one is not."""
+        for event in events:
+            self.send(event)
+        self.confirm()
+
+    def _producer_for(self, topic: str) -> Producer:
+        if topic in SHARED and len(self._producers) == 1:
+            self._producers.append(
+                new_client(Producer, self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1})
+            )
+        return self._producers[topic in SHARED]
+
+    def close(self) -> None:
+        """Drop undelivered events and accept no more. Any thread may call this."""
+        self._failure = "the publisher was closed"
+        for producer in self._producers:
+            producer.purge()
+
+    def _on_delivery(self, error: Code | None, message: Message) -> None:
+        if error is not None:
+            self._failure, self._undelivered = error, message
+
+    def poll(self, wait_s: float = 0.0) -> None:
+        """Process delivery reports. Raises KafkaError if the broker did not accept an event."""
+        with self._translate_denials():
+            self._producers[0].poll(wait_s)
+            for producer in self._producers[1:]:
+                producer.poll(0)
+        self._check()
+
+    def _check(self) -> None:
+        failure = self._failure
+        if failure is None:
+            return
+        if isinstance(failure, Code) and failure.code() in DENIED and self._undelivered:
+            raise KafkaError(denied(self._kafka, [Right.to_write(str(self._undelivered.topic()))]))
+        if isinstance(failure, Code) and failure.code() in NO_TOPIC and self._undelivered:
+            raise KafkaError(no_topic(self._kafka, [str(self._undelivered.topic())]))
+        raise KafkaError(f"the broker did not accept some events: {failure}")
+
+    @contextmanager
+    def _translate_denials(self) -> Iterator[None]:
+        """Replace the client's authorization error with one that names the missing right."""
+        try:
+            yield
+        except (KafkaException, SystemError) as error:
+            # If a delivery report follows the client's own error, Python wraps that error in a SystemError.
+            cause = error if isinstance(error, KafkaException) else error.__cause__
+            if not isinstance(cause, KafkaException) or cause.args[0].code() not in DENIED:
+                raise
+            raise KafkaError(denied(self._kafka, [Right.to_write(self._topic)])) from None
+
+    def confirm(self) -> None:
+        """Wait until all events have been delivered. Raises KafkaError if one is not."""
+        with self._translate_denials():
+            undelivered = sum(producer.flush(CONFIRM_S) for producer in self._producers)
+        self._check()
+        if undelivered:
+            raise UnconfirmedError(
+                f"the broker did not confirm {undelivered} events; check that it runs and has their topics"
+            )

@@ -1,0 +1,159 @@
+"""The settings that each topic needs in order to lose no record, and the commands that set them. Needs no connection.
+
+One table of rules serves to create topics, to print them for an administrator, and to judge existing ones.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from shlex import join, quote
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, STRATEGY_STATES, TOPICS, Topic
+from quorum.streams.transports.kafka.settings import ENVIRONMENT, MIN_MESSAGE_BYTES, Kafka
+
+MS_PER_HOUR, MS_PER_DAY = 3_600_000, 86_400_000
+ANY_AGE_MS = 50 * 365 * MS_PER_DAY
+"""An age limit of at least this many milliseconds (50 years) counts as unlimited."""
+NO_LIMIT = 2**63 - 1
+REPLICAS = 3
+MIN_COMPACTION_LAG_MS = MS_PER_HOUR
+"""Minimum age in ms before compaction may delete a record, because a restarted desk may need an older snapshot."""
+COMPACTED_SEGMENT_BYTES = 64 << 20
+"""Segment size of compacted topics. It is far below the default 1 GiB, as compaction skips the newest segment."""
+LARGE = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
+"""Topics whose records may be larger than one event from outside."""
+CLUSTER_HINT = "# Set $CLUSTER to your connection options: --bootstrap-server HOST:PORT --command-config FILE"
+
+
+class Rule(NamedTuple):
+    """The rule for one topic setting: the value to set, a test for safe values, and the harm of an unsafe value."""
+
+    setting: str
+    wanted: int | str
+    is_safe: Callable[[str], bool]
+    harm: str
+
+
+class PlannedTopic(msgspec.Struct, frozen=True):
+    """A topic to create, under its name on the cluster."""
+
+    name: str
+    partitions: int
+    replication_factor: int
+    config: dict[str, str]
+
+
+class Unsafe(NamedTuple):
+    """A setting that can lose a topic's records. `topic` is the name on the cluster."""
+
+    topic: str
+    setting: str
+    found: str
+    wanted: str
+    harm: str
+
+
+def _at_least(setting: str, least: int, harm: str, wanted: int | None = None) -> Rule:
+    return Rule(setting, wanted or least, lambda found: int(found) >= least, harm)
+
+
+def _exactly(setting: str, wanted: str, harm: str) -> Rule:
+    return Rule(setting, wanted, lambda found: found == wanted, harm)
+
+
+_TIMESTAMP_LIMITS = (
+    _at_least("message.timestamp.before.max.ms", ANY_AGE_MS, "refuses late and restored records", NO_LIMIT),
+    _at_least("message.timestamp.difference.max.ms", ANY_AGE_MS, "refuses late and restored records", NO_LIMIT),
+    _at_least("message.timestamp.after.max.ms", MS_PER_HOUR, "refuses the records of a clock that is ahead"),
+)
+"""Only checked, never set: Kafka's defaults are safe, and each version refuses some of these names."""
+
+
+def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[Rule]:
+    days = kafka.days_kept(topic)
+    kept_ms = days * MS_PER_DAY if days > 0 else ANY_AGE_MS
+    harm = f"deletes records before day {days} ends (see {ENVIRONMENT}RETENTION_DAYS)"
+    yield Rule(
+        "retention.ms",
+        kept_ms if days > 0 else -1,
+        lambda found: not 0 <= int(found) < kept_ms,
+        harm if days > 0 else "deletes records that a book needs for its whole life",
+    )
+    yield Rule("retention.bytes", -1, lambda found: int(found) < 0, "deletes records whatever their age")
+    if topic.compacted:
+        yield _at_least("min.compaction.lag.ms", MIN_COMPACTION_LAG_MS, "deletes states that a restart may need")
+    else:
+        yield Rule("cleanup.policy", "delete", lambda found: "compact" not in found, "keeps one record per key")
+    yield _exactly("unclean.leader.election.enable", "false", "lets a broker take over without the newest records")
+    in_sync = 2 if replicas >= REPLICAS else 1
+    harm = f"with {replicas} replicas either confirms what only one broker has, or can never be met"
+    yield Rule("min.insync.replicas", in_sync, lambda found: in_sync <= int(found) <= replicas, harm)
+    yield _exactly("message.timestamp.type", "CreateTime", "replaces the times of records, also in a restore")
+    if topic.name in LARGE:
+        harm = f"refuses records that workers send (see {ENVIRONMENT}MAX_MESSAGE_BYTES)"
+        yield _at_least("max.message.bytes", kafka.max_message_bytes, harm)
+    else:
+        yield _at_least("max.message.bytes", MIN_MESSAGE_BYTES, "refuses the largest events")
+
+
+def planned(kafka: Kafka, topic: Topic, replicas: int) -> PlannedTopic:
+    """Return the name, partitions, replicas and settings with which to create a topic.
+
+    Even settings that equal Kafka's defaults are included, because the brokers may have other defaults.
+    """
+    config = {rule.setting: str(rule.wanted) for rule in _rules(kafka, topic, replicas)}
+    # A broker accepts compressed batches that no client of ours can unpack, and that would block their partition
+    # for good. It repacks those of another codec than this, and then applies its limit on size.
+    config["compression.type"] = "lz4" if topic.name == JOURNAL else "uncompressed"
+    if topic.compacted:
+        config |= {"cleanup.policy": "compact", "segment.bytes": str(COMPACTED_SEGMENT_BYTES)}
+    return PlannedTopic(kafka.name(topic.name), topic.partitions, replicas, dict(sorted(config.items())))
+
+
+def all_planned(kafka: Kafka) -> list[PlannedTopic]:
+    """Return all topics of a namespace, for an administrator to create."""
+    return [planned(kafka, topic, kafka.replicas or REPLICAS) for topic in TOPICS]
+
+
+def creation_commands(topics: Iterable[PlannedTopic]) -> Iterator[str]:
+    """Yield the lines of a shell script that creates topics."""
+    yield CLUSTER_HINT
+    for topic in topics:
+        sizes = f"--partitions {topic.partitions} --replication-factor {topic.replication_factor}"
+        config = " ".join(f"--config {name}={value}" for name, value in topic.config.items())
+        yield f"kafka-topics.sh $CLUSTER --create --if-not-exists --topic {quote(topic.name)} {sizes} {config}"
+
+
+def unsafe_settings(kafka: Kafka, topic: Topic, replicas: int, config: Mapping[str, str]) -> Iterator[Unsafe]:
+    """Yield what is unsafe among the settings in force, whether they are the topic's own or the brokers' defaults."""
+    without_effect = {"compact": ("retention.ms", "retention.bytes"), "delete": ("min.compaction.lag.ms",)}
+    ignored = without_effect.get(config.get("cleanup.policy", ""), ()) if topic.compacted else ()
+    for setting, wanted, is_safe, harm in (*_rules(kafka, topic, replicas), *_TIMESTAMP_LIMITS):
+        if setting in config and setting not in ignored and not is_safe(config[setting]):
+            yield Unsafe(kafka.name(topic.name), setting, config[setting], str(wanted), harm)
+
+
+def too_few_replicas(topic: str, found: int, wanted: int) -> Unsafe:
+    """Return the finding for a topic with fewer replicas than it should have."""
+    return Unsafe(topic, "replicas", str(found), str(wanted), "survives the loss of fewer brokers than planned")
+
+
+def explained(findings: Iterable[Unsafe]) -> Iterator[tuple[str, str]]:
+    """Yield what is wrong and the command that corrects it. Topics with the same fault share a sentence."""
+    groups: dict[Unsafe, list[str]] = defaultdict(list)
+    for each in findings:
+        groups[each._replace(topic="")].append(each.topic)
+    for (_, setting, found, wanted, harm), (first, *others) in groups.items():
+        alter = f"kafka-configs.sh $CLUSTER --alter --entity-type topics --add-config {setting}={wanted} --entity-name"
+        if setting == "replicas":
+            remedy = f"raise them to {wanted} with kafka-reassign-partitions.sh, or set {ENVIRONMENT}REPLICAS={found}"
+        elif others:
+            remedy = f"run `for topic in {join([first, *others])}; do {alter} $topic; done`"
+        else:
+            remedy = f"run `{alter} {quote(first)}`"
+        subject = f"topic {first} and {len(others)} more have" if others else f"topic {first} has"
+        yield f"{subject} {setting}={found}, which {harm}", remedy

@@ -1,0 +1,52 @@
+"""Writes in transactions, and fences off earlier writers with the same id."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from confluent_kafka import KafkaError as Code
+from confluent_kafka import KafkaException, Producer
+from confluent_kafka.admin import AclOperation
+
+from quorum.schemas.errors import KafkaError
+from quorum.streams.transports.kafka.permissions import TRANSACTION, Right, denied
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.tokens import new_client
+
+TIMEOUT_S = 30.0
+TRANSACTION_MS = 20_000
+"""Milliseconds of silence after which a writer's transaction is aborted."""
+
+
+def open_transactions(kafka: Kafka, name: str, **settings: Any) -> Producer:  # noqa: ANN401 - librdkafka's own values
+    """Return a producer for the transactional id `name`. Aborts the transaction that its last holder left open.
+
+    Raises KafkaError if this user may not use the id, and KafkaException if the cluster fails.
+    """
+    id = kafka.name(name)
+    producer = new_client(
+        Producer, kafka.producer(transactional_id=id, transaction_timeout_ms=TRANSACTION_MS, **settings)
+    )
+    try:
+        producer.init_transactions(TIMEOUT_S)
+    except KafkaException as error:
+        if error.args[0].code() == Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+            raise KafkaError(denied(kafka, [Right(TRANSACTION, id, AclOperation.WRITE)])) from None
+        raise
+    return producer
+
+
+@contextmanager
+def transaction(producer: Producer) -> Iterator[Producer]:
+    """Commit what the block produces. Raises KafkaException or KafkaError, as when another writer has taken over.
+
+    After any failure the producer is of no further use; the next one with its id aborts the transaction.
+    """
+    try:
+        producer.begin_transaction()
+        yield producer
+        producer.commit_transaction(TIMEOUT_S)
+    except SystemError as error:  # Python wraps the client's fatal error if a log callback follows it
+        raise KafkaError(f"a transaction cannot be written: {error.__cause__}") from None

@@ -1,0 +1,86 @@
+"""Turns the events on `alerts` and `risk-decisions` into notices."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from quorum.schemas.base import Event
+from quorum.schemas.book.breakers import EFFECTS, measured
+from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
+from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
+from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.streams.ops.book_view import trade_of
+from quorum.streams.workers.alerts.outbox import Outbox, notice_of
+
+_KIND_BY_TEXT: dict[str, NoticeKind] = {
+    "the budget of ": "budget",
+    r"calls to \S+ are paused: ": "model",
+    "a fill was not booked: |topic fills has lost records": "invariant",
+}
+"""How the alerts of workers begin. They may quote outside text, but never at the start."""
+_KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {
+    "rolling_loss": ("loss", "critical"),
+    "drawdown": ("loss", "critical"),
+    "daily_loss": ("loss", "warning"),
+    "invariant": ("invariant", "critical"),
+    "data_gap": ("stale-data", "warning"),
+    "model_outage": ("model", "warning"),
+    "failed_verdicts": ("model", "warning"),
+    "silent_strategy": ("rule", "critical"),
+}
+
+
+def report(event: Event, outbox: Outbox, now: int) -> None:
+    """Queue the notice for an event, if people should know of it."""
+    if isinstance(event, BreakerReset):
+        outbox.resolve(_incident(event), event.observed_at, event.seq)
+    elif notice := _notice(event):
+        outbox.add(notice, now, is_silent=isinstance(event, BreakerTripped) and _has_an_alert(event))
+
+
+def kind_of(alert: AlertRaised) -> NoticeKind | None:
+    """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
+    if alert.cause:  # only the alerts of workers have none
+        return None if alert.kind == "breaker" else alert.kind or "other"
+    return alert.kind or next((kind for start, kind in _KIND_BY_TEXT.items() if re.match(start, alert.text)), "other")
+
+
+def _notice(event: Event) -> NoticeQueued | None:
+    match event:
+        case ProcessingFailed():
+            text = f"agent {event.agent} failed at entry {event.seq}: {event.error}"
+            return _about(event, "stopped", "critical", text, incident=f"{event.book}/stopped/{event.seq}")
+        case AlertRaised() if kind := kind_of(event):
+            return _about(event, kind, event.severity, event.text)
+        case BreakerTripped():
+            kind, severity = _KIND_BY_BREAKER.get(event.rule, ("breaker", "warning"))
+            severity = "critical" if event.action == "close" else severity
+            return _about(event, kind, severity, _tripped(event), incident=_incident(event))
+        case ConfirmationRequested():
+            return _about(event, "confirmation", "warning", trade_of(event), expires_at=event.expires_at)
+    return None
+
+
+def _about(event: Event, kind: NoticeKind, severity: Severity, text: str, **fields: Any) -> NoticeQueued:  # noqa: ANN401
+    fields |= {"cause": event.id, "seq": event.seq}
+    return notice_of(event.id, kind, severity, text, at=event.observed_at, book=event.book, **fields)
+
+
+def _has_an_alert(event: BreakerTripped) -> bool:
+    """Return whether an `AlertRaised` says more about the trip than the event itself."""
+    return event.rule in ("rule", "custom_failed") or (event.rule == "invariant" and not event.reason)
+
+
+def _tripped(event: BreakerTripped) -> str:
+    text = f"{event.key}: the {event.rule} breaker tripped{measured(event)}"
+    return f"{text} and {EFFECTS[event.action]}{f': {event.reason}' if event.reason else ''}"
+
+
+def _incident(event: BreakerTripped | BreakerReset) -> str:
+    return breaker_incident(event.book, event.rule, event.key)
+
+
+def breaker_incident(book: str, rule: Breaker, key: str) -> str:
+    """Return the name of the incident that lasts while a breaker is open. `key` is the book or an instrument."""
+    return f"{book}/breaker/{rule}/{key}"[:255]  # PagerDuty's limit

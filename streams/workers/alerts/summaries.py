@@ -1,0 +1,59 @@
+"""Queues a daily summary of each book.
+
+A summary that was due while no worker ran is sent late, with the figures at the time of sending.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from itertools import chain
+
+from msgspec.structs import replace
+
+from quorum.connectors.alerts.message import fitted
+from quorum.display import formats
+from quorum.reports.projection import Mark
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.streams.ops.overview import PORTFOLIO
+from quorum.streams.ops.status import BookStatus, status_of
+from quorum.streams.transports.event_log import EventLog
+from quorum.streams.workers.alerts.outbox import Outbox, notice_of
+from quorum.streams.workers.sequencer.registry import Registry
+
+MARK_DELAY_NS = 10 * NS_PER_S
+"""Time in ns by which an equity sample may be late, because it is taken at the first clock tick after it is due."""
+
+
+def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: int) -> None:
+    """Queue each book's daily summary notification, if it is due at `now`, in ns, and is routed to a channel.
+
+    Raises if the log cannot be read.
+    """
+    due_at = outbox.routes.summary.last_before(now)
+    names = (book.name for book in registry.books if registry.started_at(book.name) < due_at)
+    blanks = (notice_of(f"{name}/summary/{due_at}", "summary", "info", "", at=now, book=name) for name in names)
+    due = [each for each in blanks if outbox.routes.channels_for(each) and not outbox.has(each)]
+    if not due:
+        return
+    since = outbox.routes.summary.last_before(due_at - 1)
+    with event_log.watcher() as watcher:
+        for notice in due:
+            status = status_of(watcher.overview.books[notice.book], now)
+            lines = [_activity(event_log, status, since), *status.lines()]
+            outbox.add(replace(notice, text=fitted(lines, MAX_NOTE_CHARS)), now)
+
+
+def _activity(event_log: EventLog, status: BookStatus, since: int) -> str:
+    """Return the profit, fills and fees since the last equity mark up to `since`, or else since the book began."""
+    start, profit_before, fees = "the start", Decimal(0), dict[str, Decimal]()
+    for event in chain.from_iterable(map(reversed, event_log.newest(PORTFOLIO, status.book))):
+        if isinstance(event, EquityMarked) and event.observed_at <= since + MARK_DELAY_NS:
+            start, profit_before = f"{formats.moment(event.observed_at)} UTC", Mark.of(event).profit
+            break
+        if isinstance(event, PositionChanged) and event.reason is None:
+            fees[event.id] = event.fee  # by id, because a restarted desk repeats its last events
+    profit = "unknown" if status.pnl is None else f"{formats.signed(status.pnl - profit_before)} {status.currency}"
+    fills = f"{len(fees):,} fill{'s' * (len(fees) != 1)}"
+    return f"Since {start}: profit {profit}, {fills}, fees {formats.number(sum(fees.values()))}"

@@ -1,0 +1,332 @@
+"""A running book, fed with journal entries, and the journal position that its state reflects."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Iterator, Sequence
+from hashlib import blake2b, sha256
+from itertools import islice
+
+import msgspec
+
+from quorum.agents.desk import Desk
+from quorum.agents.ingestion import indicators
+from quorum.agents.running import RunningBook, locked_in, positions_in
+from quorum.agents.settings import strategy_of
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.money import plain, total
+from quorum.replay.code_version import Software, this_software
+from quorum.replay.commit import this_commit
+from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError, StoppedError
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderRequested
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
+from quorum.schemas.events.placements import OtherHoldingChanged
+from quorum.schemas.events.targets import TargetsStated
+from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
+from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
+from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.valuation import MOST_NAMED, value_of
+
+COMPRESSION = 1
+"""zlib's fastest level; snapshots consist mostly of ids."""
+REPEAT_EXIT_NS = 10 * NS_PER_S
+"""Time without an answer after which an exit is sent again. The wait then doubles, up to the longest."""
+LONGEST_REPEAT_NS = 60 * NS_PER_S
+Repeatable = OrderRequested | CancelRequested | ActionApplied
+"""The requests that the desk may safely send again.
+
+Write-offs are excluded, because a late repeat could remove a newer position from the book.
+"""
+
+
+class HostState(msgspec.Struct, frozen=True):
+    """The content of a desk's snapshot: the encoded book, counts of its output, and the software that wrote it."""
+
+    book: bytes
+    orders: int
+    requests: int
+    outputs: bytes
+    software: Software
+    unanswered: list[Repeatable] = []
+    strategy_needs: int = 0
+    unheard: list[OrderRequested] = []
+
+
+def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) -> Iterator[Repeatable]:
+    """Yield the desk's requests that still await an executor's answer, counting the answers in `entries`.
+
+    Requests to a user's own executor are left out. Such an executor may recognize repeats only from topic `orders`, and
+    would place an order twice if that topic had lost the original.
+    """
+    for event in events:
+        if isinstance(event, Repeatable):
+            account = desk.book.accounts.get(event.instrument.partition("@")[2])
+            if account and account.kind != "own" and _is_awaited(desk, event, entries):
+                yield event
+
+
+def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bool:
+    if isinstance(request, ActionApplied):
+        followed = (each.cause for each in entries if isinstance(each, OtherHoldingChanged))
+        return request.action != "dividend" and request.id not in followed
+    if (holding := desk.holdings.get(request.instrument)) is None:
+        return False
+    working = holding.orders.working | holding.orders.protective
+    if isinstance(request, CancelRequested):
+        return request.order in working
+    order = working.get(request.id)
+    return order is not None and not (order.is_accepted or order.has_filled)
+
+
+def _due_at(order: OrderRequested) -> int:
+    """Return from when an executor owes an answer to an order, in ns."""
+    return max(order.observed_at, order.place_from)
+
+
+class BookHost:
+    """Runs one book on this worker. After the first failure, the book processes no more entries."""
+
+    def __init__(self, name: str, book: Book | None = None) -> None:
+        """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings."""
+        self.name = name
+        self.running = RunningBook(name, book)
+        self._commit = this_commit()  # now, before the checkout can move on
+        self.software = this_software()
+        """Software that produced the state."""
+        self.seq = 0
+        """Last journal entry that the state reflects."""
+        self.now = 0
+        self.orders = 0
+        """Number of orders and cancels requested so far."""
+        self.requests = 0
+        """Number of questions sent to models so far."""
+        self.outputs = b""
+        """Chained hash of the ids of all events emitted so far."""
+        self.unanswered: list[Repeatable] = []
+        """Requests of which the executor may have no copy."""
+        self._unheard: dict[str, OrderRequested] = {}
+        """By id, the orders of which no executor has reported anything."""
+        self._repeat_at: dict[str, int] = {}
+        self.failure: ProcessingFailed | None = None
+        self._strategy_needs = 0
+        """Number of bars that the strategy still needed at its last answer; 1 until its first."""
+
+    @property
+    def due(self) -> int:
+        """Time of the next clock entry that the book needs, in ns."""
+        return NEVER if self.failure else self.running.due
+
+    @property
+    def awaits_strategy(self) -> bool:
+        """Whether the desk waits for an answer of the strategy or the risk file."""
+        desk = self.running.desk
+        return desk is not None and (desk.answers.overdue_at != NEVER or desk.approvals.checking is not None)
+
+    def feed(self, entries: Sequence[Event]) -> list[Event]:
+        """Process entries in order, skipping those already processed, and return the resulting events.
+
+        After a failure, the last event reports it, and the state remains as it was before the failed or missing entry.
+        """
+        new = [entry for entry in entries if entry.seq > self.seq]
+        if not new or self.failure is not None:
+            return []
+        if new[0].seq != self.seq + 1:
+            reason = f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
+            return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
+        emitted: list[Event] = []
+        try:
+            for entry in new:
+                emitted += self._process(entry)
+        except StoppedError as error:
+            emitted.append(self.stop(error, new[-1].observed_at))
+        except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
+            reason = f"{type(error).__name__}: {error}"
+            emitted.append(self.stop(StoppedError("desk", new[0].id, self.seq + 1, reason), new[-1].observed_at))
+        if (desk := self.running.desk) and desk.book.accounts:
+            self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new))
+        topics = [TOPIC_OF[type(event)] for event in emitted]
+        self.orders += topics.count(ORDERS)
+        self.requests += topics.count(REQUESTS)
+        for event in emitted:
+            if type(event) is not ProcessingFailed:  # it belongs to an entry that has not been processed
+                self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
+        return emitted
+
+    def _process(self, entry: Event) -> list[Event]:
+        before = self.running.desk
+        events, desk = self.running.process(entry), self.running.desk
+        self.seq, self.now = entry.seq, entry.observed_at
+        if events:
+            self._unheard |= {each.id: each for each in events if type(each) is OrderRequested}
+        if self._unheard and isinstance(entry, OrderAnswer):
+            self._unheard.pop(entry.order, None)
+        if type(entry) is TargetsStated:
+            self._strategy_needs = entry.bars_needed
+        elif desk is not before and desk and (before is None or strategy_of(before.book) != strategy_of(desk.book)):
+            self._strategy_needs = int(desk.awaits_answers)
+        return events
+
+    def _awaited(self) -> list[OrderRequested]:
+        """Return the open orders that have had no answer. A stop needs none until its entry has filled."""
+        desk = self.running.desk
+        awaited = []
+        for order in list(self._unheard.values()):
+            holding = desk.holdings.get(order.instrument) if desk else None
+            if holding is None or not (order.id in holding.orders.working or order.id in holding.orders.protective):
+                del self._unheard[order.id]
+                continue
+            lot = holding.orders.lots.get(order.protects)
+            if not order.protects or (lot and lot.held):
+                awaited.append(order)
+        return awaited
+
+    def overdue_exits(self) -> list[OrderRequested]:
+        """Return the unanswered exits to send again now. They keep their ids, so no executor places one twice."""
+        exits = [order for order in self._awaited() if order.role == "exit"] if self.failure is None else []
+        self._repeat_at = {x.id: self._repeat_at.get(x.id, _due_at(x) + REPEAT_EXIT_NS) for x in exits}
+        overdue = [order for order in exits if self._repeat_at[order.id] <= self.now]
+        for order in overdue:
+            self._repeat_at[order.id] = self.now + min(self.now - _due_at(order), LONGEST_REPEAT_NS)
+        return overdue
+
+    def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
+        """Stop the book and return the event that reports why."""
+        self.failure = failure_of(self.name, error, now)
+        return self.failure
+
+    def switch_software(self) -> list[SoftwareChanged]:
+        """Switch the book to the running software and return the events that record this for audits."""
+        previous, self.software = self.software, this_software()
+        state = zlib.compress(self.running.snapshot(), COMPRESSION)
+        change = msgspec.structs.replace(
+            self.software_event(self.now),
+            previous_version=previous.version,
+            previous_code_sha256=previous.code_sha256,
+            state_sha256=sha256(state).hexdigest(),
+        )
+        return [
+            msgspec.structs.replace(
+                change,
+                id=f"{change.id}/{part}" if part else change.id,
+                part=part,
+                state=state[at : at + MAX_BLOB_BYTES],
+            )
+            for part, at in enumerate(range(0, len(state), MAX_BLOB_BYTES))
+        ]
+
+    def software_event(self, at: int) -> SoftwareChanged:
+        """Return the event that records which software decides after the last entry. `at` is the time in ns."""
+        current = this_software()
+        fields = {
+            "seq": self.seq,
+            "version": current.version,
+            "code_sha256": current.code_sha256,
+            "commit": self._commit,
+        }
+        origin = f"{self.name}/{current.code_sha256}"
+        return derived_event(SoftwareChanged, origin, "software", self.seq, book=self.name, at=at, **fields)
+
+    def saved(self) -> StateSaved:
+        """Return the compressed state with the journal position that it reflects."""
+        saved = HostState(
+            self.running.snapshot(),
+            self.orders,
+            self.requests,
+            self.outputs,
+            self.software,
+            self.unanswered,
+            self._strategy_needs,
+            list(self._unheard.values()),
+        )
+        state = zlib.compress(msgspec.msgpack.encode(saved), COMPRESSION)
+        fields = {"seq": self.seq, "state": state, "state_sha256": sha256(state).hexdigest()}
+        return derived_event(StateSaved, self.name, "desk-state", self.seq, book=self.name, at=self.now, **fields)
+
+    def restore(self, saved: StateSaved) -> bool:
+        """Restore a saved state. Return False and change nothing if it is damaged, or unreadable to this software."""
+        if saved.book != self.name or sha256(saved.state).hexdigest() != saved.state_sha256:
+            return False
+        running = RunningBook(self.name)
+        try:
+            state = msgspec.msgpack.decode(zlib.decompress(saved.state), type=HostState)
+            running.restore(state.book)
+            if running.desk is None:  # saved by a version that could not read the settings
+                return False
+        except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
+            return False
+        self.running, self.software, self._strategy_needs = running, state.software, state.strategy_needs
+        self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs
+        self.seq, self.now, self.unanswered = saved.seq, saved.observed_at, state.unanswered
+        self._unheard = {order.id: order for order in state.unheard}
+        return True
+
+    def processed(self) -> JournalProcessed:
+        """Return how far this book has come and when it next needs a clock entry.
+
+        The event's id contains the hash of all emitted event ids, so equal events mean equal output.
+        """
+        needed, desk = self.bars_needed, self.running.desk
+        held, listed = (positions_in(desk), desk.listed) if desk else ({}, [])
+        return processed(
+            derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
+            self.name,
+            self.seq,
+            self.now,
+            due=self.running.due,
+            orders=self.orders,
+            requests=self.requests,
+            bars_needed=needed,
+            warm_at=self.warm_at(needed),
+            gross_quantity=plain(total(each.copy_abs() for each in held.values())),
+            positions=held if len(held) <= MOST_NAMED else None,
+            working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
+            unanswered_since=min(map(_due_at, self._awaited()), default=0),
+            manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
+            locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
+            valuation=value_of(desk) if desk else None,
+        )
+
+    def agrees_with(self, published: JournalProcessed) -> bool:
+        """Return whether this desk has emitted the same events as the desk that wrote the report `published`.
+
+        The warm-up estimates and the fields that describe positions and orders are not compared, because a report may
+        lack them.
+        """
+        state = "gross_quantity", "positions", "working_orders", "unanswered_since", "manual", "locked", "valuation"
+        ignored = "bars_needed", "warm_at", *state
+        own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
+        return own == published
+
+    def takeover_error(self, published: JournalProcessed) -> StoppedError:
+        """Build the error for an upgrade in which the new version does not reproduce the old version's last
+        decisions.
+        """
+        reason = (
+            f"{self.software} decided up to journal entry {published.seq:,} and saved its state at entry {self.seq:,};"
+            f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
+            " saves its state, then start this one"
+        )
+        return StoppedError("software", published.id, published.seq + 1, reason)  # an earlier one counts as overcome
+
+    @property
+    def bars_needed(self) -> int:
+        """The number of further bars that the book needs to warm up. A strategy file reports its own number."""
+        desk = self.running.desk
+        if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
+            return self._strategy_needs
+        return max(self._strategy_needs, indicators.bars_needed(desk.book) - min(x.market.bars for x in desk.listed))
+
+    def warm_at(self, needed: int) -> int:
+        """Return the time in ns at which `needed` more bars will have closed; 0 if none are needed.
+
+        Assumes that a bar closes in every interval.
+        """
+        desk = self.running.desk
+        if desk is None or not needed or not self.now:
+            return 0
+        bar_ns = desk.book.features.bar_s * NS_PER_S
+        return min((self.now // bar_ns + needed) * bar_ns, LATEST_NS - 1)

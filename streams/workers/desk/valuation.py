@@ -1,0 +1,91 @@
+"""What a book is worth at its desk's latest prices, and whether those are current. It changes nothing in the desk."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import localcontext
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.timetable import EXPIRING, NOT_CURRENT, is_gone
+from quorum.ledger.money import CONTEXT, COST_STEP, ZERO, plain, to_step
+from quorum.ledger.rates import converted
+from quorum.market.frame import BAR
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
+from quorum.schemas.events.operations import BookValue, PositionValue
+from quorum.schemas.fields import LATEST_NS
+
+MOST_NAMED = 20
+"""Maximum number of instruments in each list of a progress record."""
+
+
+def value_of(desk: Desk) -> BookValue:
+    """Return the book's value as of the desk's last journal entry."""
+    held = [each for each in desk.listed if each.position.quantity]
+    watched = [each for each in desk.listed if each.position.quantity or not _is_idle(each)]
+    opens = [_opens_at(each, desk.now) for each in watched]
+    trading = [each for each, at in zip(watched, opens, strict=True) if at == desk.now]
+    stale = trading if _have_ticks_ceased(desk, trading) else [each for each in trading if _is_stale(desk, each)]
+    first_open = min(opens, default=0)
+    with localcontext(CONTEXT):
+        equity = sum(map(desk.value, held), desk.cash())
+        return BookValue(
+            equity=plain(equity),
+            profit=plain(equity - desk.book.cash),
+            priced_at=min(filter(None, (each.market.priced_at for each in held or trading or watched)), default=0),
+            stale=tuple(each.name for each in stale[:MOST_NAMED]),
+            stale_count=len(stale),
+            opens_at=0 if trading else min(first_open, LATEST_NS - 1),
+            positions=tuple(_position(desk, each) for each in held[:MOST_NAMED]),
+        )
+
+
+def is_blind(desk: Desk, value: BookValue) -> bool:
+    """Return whether a book lacks the current price of a position, or of every instrument that it could trade."""
+    if not value.stale or any(desk.holdings[name].position.quantity for name in value.stale):
+        return bool(value.stale)
+    is_stopped = any(each.source == "operator" for each in desk.breakers.constraints.values())
+    return not is_stopped and value.stale_count >= sum(not _is_idle(x) for x in desk.listed)
+
+
+def _position(desk: Desk, holding: Holding) -> PositionValue:
+    purchase = desk.accounts.purchases.get(holding.name)
+    exchanged, paid = (purchase.cost, purchase.paid) if purchase else (ZERO, ZERO)
+    cost = paid + converted(holding.position.cost - exchanged, desk.rate(holding))
+    return PositionValue(
+        instrument=holding.name,
+        price=holding.market.price,
+        priced_at=holding.market.priced_at,
+        unrealised_pnl=plain(to_step(desk.value(holding) - cost, COST_STEP)),
+    )
+
+
+def _is_idle(holding: Holding) -> bool:
+    """Return whether the book needs no prices of an instrument while it is flat."""
+    named = holding.constraints
+    return holding.instrument.closing or is_gone(holding) or EXPIRING in named or NOT_CURRENT in named
+
+
+def _opens_at(holding: Holding, at: int) -> int:
+    """Return the first time from `at` on at which the market is open, and then `risk.hours`."""
+    for hours in holding.calendar, holding.entry_hours, holding.calendar:
+        at = hours.opens_at(at) if hours else at
+    return at
+
+
+def _is_stale(desk: Desk, holding: Holding) -> bool:
+    priced_at, limit_s = holding.market.priced_at, max(desk.limits.max_price_age_s, 2 * desk.bar_s)
+    return not priced_at or holding.clock.age(priced_at, desk.now) > limit_s * NS_PER_S
+
+
+def _have_ticks_ceased(desk: Desk, trading: Sequence[Holding]) -> bool:
+    """Return whether a book that was getting quotes or trades hears nothing from any of its open markets.
+
+    By the age of its prices alone, a book with daily bars would look well for two days after its feed has died. What a
+    book has added to the usual `max_price_age_s`, as for a thin market, is allowed here too.
+    """
+    added_s = max(0, desk.limits.max_price_age_s - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
+    since = desk.now - (USUAL_PRICE_AGE_S + added_s) * NS_PER_S
+    if any(each.market.seen_at >= since for each in trading):
+        return False
+    return any(x.market.row and x.market.row[0] != BAR and _opens_at(x, since) == since for x in trading)

@@ -1,0 +1,359 @@
+"""The desk: turns journal records into decisions for the books of this worker's partitions.
+
+Recovery needs neither a rebalance hook nor the group's offsets, because each book's position shows whether a record is
+the next one. If it is not (the worker is new, or the partition was elsewhere in between), the desk loads the newest
+snapshot and applies the journal since then. It sends the resulting events again, with the same ids, unless they are
+known to have arrived. Every output is thus sent at least once, and consumers drop the ids that they have already seen.
+A snapshot is saved only after its events were delivered, so no event from before it is sent again.
+
+In case `orders` has lost them, unanswered requests are repeated after a recovery, before a kill or a resume, and when
+an executor reports a difference, such as that loss. An unanswered exit is repeated until an answer comes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from logging import getLogger
+from typing import cast
+
+from msgspec.structs import replace
+
+from quorum.replay.code_version import Software, this_software
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BookResumed, ClockTicked, KillSwitchPulled
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.operations import BookValue, JournalProcessed
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.topics import BOOKS, JOURNAL
+from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_standing, show_value
+from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.reading import newest_progress, newest_record, read_back, read_events
+from quorum.streams.transports.kafka.records import JournalRecord, entries_of
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.snapshots import UPGRADE, Snapshots, restore
+from quorum.streams.workers.desk.standing import standing_of
+from quorum.streams.workers.desk.valuation import is_blind
+
+SNAPSHOT_EVERY_NS = 30 * NS_PER_S
+SNAPSHOT_BYTES_A_ROUND = 200_000
+"""Bytes that a book's snapshots may average per round of saving.
+
+A book with a larger state is saved less often. With 100,000 closed trades, it would otherwise write over 10 GB a day.
+"""
+SNAPSHOTS_AT_ONCE = 1
+"""Books saved between two fetches. The rest of a round waits, because no book decides while one is saved."""
+MAX_JOINED = 100
+"""Batch size, in entries of one book, at which the desk stops merging journal records. More is no faster."""
+_ROUTINE = frozenset((*MARKET_EVENTS, ClockTicked))
+log = getLogger("quorum.desk")
+
+
+class DeskPartition:
+    """The books of one journal partition on this worker."""
+
+    def __init__(self, kafka: Kafka, partition: int, books: Sequence[Book], publisher: Publisher) -> None:
+        """Start without state; the first record causes a recovery.
+
+        `books` are books whose settings are not in their journals, as in a rehearsal.
+        """
+        self._kafka, self._partition, self._publisher = kafka, partition, publisher
+        self._books = {book.name: book for book in books if partition_of(book.name) == partition}
+        self.hosts: dict[str, BookHost] = {}
+        """The books by name; empty before the first record."""
+        self._retired: set[str] = set()
+        """Retired books. Their last entries may still arrive."""
+        self.offset: int | None = None
+        """Next offset to process; None before the first record."""
+        self._resume_at: dict[str, int] = {}
+        """Offset up to which each book is known to have all its entries. Only its own next entry reveals a gap."""
+        self._snapshots = Snapshots(kafka)
+        self._skips: dict[str, int] = {}
+        """Number of rounds of snapshots that each book still skips."""
+        self._next_snapshot = 0
+        self._unsaved: list[str] = []
+        """Books that the current round of snapshots has not reached."""
+        self._progress: dict[str, JournalProcessed] = {}
+        """Each book's newest progress, until the events that it covers have been delivered."""
+        self.blind: dict[str, BookValue] = {}
+        """The books that lack the prices that they need most."""
+        self._logged_failures: set[str] = set()
+        self._meter = DeskMeter(partition)
+
+    def process(self, records: Iterable[JournalRecord]) -> None:
+        """Process journal records, and return once all resulting events are delivered.
+
+        It waits for the broker and reports progress once for all of them, so a desk that is behind catches up.
+        Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
+        """
+        sent = self._publisher.sent
+        for record, last, by_book in _joined(records):
+            if not by_book and record.entries() is None:
+                self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
+            if self.offset is None or (last >= self.offset and self._has_gaps(by_book)):
+                self._report(sent)
+                self.offset = self._catch_up(record.offset)
+            if last >= self.offset:
+                self._apply(last, by_book)
+        self._report(sent)
+        self._snapshots.poll()
+        if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
+            self._unsaved, self._next_snapshot = list(self.hosts), time.monotonic_ns() + SNAPSHOT_EVERY_NS
+        self._save(self._unsaved[:SNAPSHOTS_AT_ONCE])
+        del self._unsaved[:SNAPSHOTS_AT_ONCE]
+
+    def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
+        before = {name: host.seq for name, host in self.hosts.items()}
+        self._feed(by_book)
+        for name in by_book.keys() & self.hosts.keys():
+            for order in self.hosts[name].overdue_exits():
+                self._publisher.send(order)
+        self.offset = offset + 1
+        self._resume_at |= {name: max(offset + 1, self._resume_at.get(name, 0)) for name in by_book}
+        self._note_progress(before)
+
+    def _note_progress(self, before: Mapping[str, int]) -> None:
+        """Prepare the progress of the books that have passed their entry in `before`."""
+        for name, host in self.hosts.items():
+            if host.seq > before.get(name, 0):
+                self._progress[name] = host.processed()
+                show_value(self._progress[name])
+                desk, value = host.running.desk, self._progress[name].valuation
+                if desk and value and not host.running.is_retired and is_blind(desk, value):
+                    self.blind[name] = value
+                else:
+                    self.blind.pop(name, None)
+            if standing := standing_of(host, self._progress.get(name)):
+                show_standing(name, standing)
+        self._forget_retired()
+
+    def _report(self, sent: int) -> None:
+        """Wait for the events after the first `sent` to be delivered, then publish the books' progress."""
+        if self._publisher.sent > sent:
+            self._publisher.confirm()
+        else:  # most records produce no events, and progress needs no confirmation
+            self._publisher.poll()
+        while self._progress:  # they share a partition, so the last one shows whether the broker accepts them
+            self._publisher.send(self._progress.popitem()[1], is_watched=not self._progress)
+        self._meter.sent(time.time_ns())
+
+    def _set_aside(self, record: Record) -> None:
+        """Send a record that no sequencer wrote to the dead letters.
+
+        It cannot hide a lost entry, because a book's entries are numbered.
+        """
+        letter = refusal(record, "", "record is not a journal entry; who can write to the journal?", time.time_ns())
+        self._publisher.send(letter)
+        log.critical(
+            "journal record is not an entry; check who can write to the journal", extra={"position": letter.position}
+        )
+
+    def close(self) -> None:
+        """Save every book's state, so that the next worker resumes from here even if it runs another version."""
+        self._skips.clear()
+        self._save(self.hosts)
+        self._snapshots.finish()
+
+    def _has_gaps(self, by_book: dict[str, list[Event]]) -> bool:
+        """Return whether entries are missing between a book's state and this record.
+
+        That happens if the partition was assigned elsewhere in between. Offsets cannot show it, because transaction
+        markers take some of them; entry positions have no gaps. A book unknown here started on another worker.
+        """
+        return any(self._has_gap(name, entries[0].seq) for name, entries in by_book.items())
+
+    def _has_gap(self, name: str, seq: int) -> bool:
+        """Return whether a book's state lacks entries before `seq`."""
+        host = self.hosts.get(name)
+        if host is None:
+            return seq > 1 and name not in self._retired
+        return seq > host.seq + 1 and host.failure is None
+
+    def _feed(self, by_book: dict[str, list[Event]], silent: Container[str] = ()) -> None:
+        """Feed the books and send the resulting events, except those of the `silent` books."""
+        for name, entries in by_book.items():
+            host = self.hosts.get(name)
+            if host is None:
+                if entries[0].seq > 1:  # the newest journal record no longer names the book
+                    self._retired.add(name)
+                    continue
+                host = self.hosts[name] = BookHost(name, self._books.get(name))
+            if not host.seq and host.failure is None and name not in silent and name not in self._books:
+                self._publisher.send(host.software_event(entries[0].observed_at))
+            if host.unanswered and name not in silent and _calls_for_repeats(entries, host.seq):
+                self._repeat(host)
+            emitted = host.feed(entries)
+            for event in emitted if name not in silent else ():
+                self._publisher.send(event)
+            self._meter.processed(name, host.seq, host.now, emitted)
+            if host.failure is not None and host.failure.id not in self._logged_failures:
+                self._logged_failures.add(host.failure.id)
+                log.critical("book stopped", extra={"book": name, "seq": host.seq, "error": host.failure.error})
+
+    def _repeat(self, host: BookHost) -> None:
+        for request in host.unanswered if host.failure is None else ():
+            self._publisher.send(request)
+
+    def _catch_up(self, offset: int) -> int:
+        """Bring every book at least to `offset`, send what is missing, and return the next offset that a book needs.
+
+        A desk publishes a book's progress once all events up to that entry have been delivered. The progress includes a
+        hash of all event ids so far. If the newest progress equals the one that this desk computes for the same entry,
+        nothing up to that entry is sent again. If it differs, as after a restore, all events since the snapshot are.
+        The exception is a book for which other software decided at the time: its orders cannot be decided again, so the
+        book stops.
+        """
+        newest, position = newest_record(self._kafka, self._partition)
+        names = sorted({*self._books, *position.seqs})
+        published = newest_progress(self._kafka, self._partition, names)
+        self.hosts, self._resume_at = {}, {}
+        self._load(names)
+        self._recall_software({name for name in published if not self.hosts[name].seq})
+        end = max(offset, max(self._resume_at.values(), default=newest))
+        differing = self._replay(names, end, published)
+        self._load([host.name for host in differing])
+        for host in differing:
+            progress, reloaded = published[host.name], self.hosts[host.name]
+            if host.software != this_software():
+                self._publisher.send(reloaded.stop(host.takeover_error(progress), reloaded.now or time.time_ns()))
+            else:
+                log.warning(
+                    "events differ from those published before; publishing those since the snapshot again",
+                    extra={"book": host.name, "seq": progress.seq, "snapshot": reloaded.seq},
+                )
+        self._replay([host.name for host in differing if self.hosts[host.name].failure is None], end, {})
+        # A stopped book reports nothing: the next desk must find the progress that this one disagrees with.
+        stopped = {name: host.seq for name, host in self.hosts.items() if host.failure}
+        self._note_progress({name: progress.seq for name, progress in published.items()} | stopped)
+        self._meter.caught_up(self.hosts.values())
+        for name, host in self.hosts.items():
+            if needed := host.bars_needed:
+                until = datetime.fromtimestamp(host.warm_at(needed) // NS_PER_S, UTC).isoformat()
+                log.info("needs more bars before it trades", extra={"book": name, "bars": needed, "until": until})
+        self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
+        return end
+
+    def _load(self, names: Iterable[str]) -> None:
+        """Start books from their newest sound snapshots."""
+        hosts = {name: BookHost(name, self._books.get(name)) for name in names}
+        self._resume_at |= restore(self._kafka, self._partition, hosts)
+        self.hosts |= hosts
+
+    def _replay(self, names: Sequence[str], end: int, published: Mapping[str, JournalProcessed]) -> list[BookHost]:
+        """Apply the journal to books until they have reached both the offset `end` and their `published` progress.
+
+        Events that the progress covers are not sent. Return the books that disagree with it; they have sent nothing.
+        """
+        if not names:
+            return []
+        silent = {name for name in names if name in published and self.hosts[name].seq < published[name].seq}
+        for name in names:
+            if name not in silent:
+                self._take_over(self.hosts[name])
+        following, start, records = set(names), min(self._resume_at[name] for name in names), 0
+        for message in read_back(self._kafka, JOURNAL, self._partition, start):
+            at = cast("int", message.offset())
+            if not following or (at >= end and not silent):
+                break
+            by_book = _by_book(entry for entry in entries_of(message) if entry.book in following)
+            self._feed(by_book, silent)
+            self._resume_at |= {name: max(at + 1, self._resume_at[name]) for name in by_book}
+            self._publisher.poll()
+            records += 1
+            for name in sorted(name for name in silent if self.hosts[name].seq >= published[name].seq):
+                silent.remove(name)
+                if self.hosts[name].agrees_with(published[name]):
+                    self._take_over(self.hosts[name])
+                else:
+                    following.remove(name)
+        if records:
+            self._publisher.confirm()
+            log.info("caught up", extra={"partition": self._partition, "records": records, "offset": end})
+        # The progress of a book that is still silent covers entries that this journal does not contain.
+        return [self.hosts[name] for name in names if name in silent or name not in following]
+
+    def _recall_software(self, names: Collection[str]) -> None:
+        """Find out whether other software has decided for books that have no snapshot to say so.
+
+        That is the case if the snapshots are lost or unreadable. The desk would otherwise take the past for its
+        own, and send the orders that it would have placed instead.
+        """
+        for change in read_events(self._kafka, BOOKS, self._partition, SoftwareChanged) if names else ():
+            software = Software(change.version, change.code_sha256)
+            if change.book in names and software != this_software():
+                self.hosts[change.book].software = software
+
+    def _take_over(self, host: BookHost) -> None:
+        """Repeat a book's unanswered requests. If other software has decided so far, say so and save the state."""
+        self._repeat(host)
+        current = this_software()
+        if host.software == current or host.failure is not None or not host.seq:
+            return
+        log.warning(
+            "another software version has taken over",
+            extra={"book": host.name, "seq": host.seq, "version": current.version},
+        )
+        for event in host.switch_software():
+            self._publisher.send(event)
+        self._publisher.confirm()
+        self._snapshots.save(replace(host.saved(), key=host.name + UPGRADE), self._resume_at[host.name])
+
+    def _forget_retired(self) -> None:
+        for name in [name for name, host in self.hosts.items() if host.running.is_retired]:
+            del self.hosts[name]
+            self._retired.add(name)
+            self._meter.forget([name])
+
+    def _save(self, names: Iterable[str]) -> None:
+        """Save the books' states with their journal positions. A stopped book keeps its last snapshot."""
+        for name in names:
+            host = self.hosts.get(name)  # it may have retired since the round began
+            if self._skips.get(name):
+                self._skips[name] -= 1
+            elif host is not None and host.failure is None and host.running.desk is not None:
+                saved = host.saved()
+                self._snapshots.save(saved, self._resume_at.get(name, 0))
+                self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
+
+
+def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, int, dict[str, list[Event]]]]:
+    """Yield runs of records as the first record, the last offset, and the entries by book.
+
+    Feeding a book costs more than a few prices do, so small records are joined if they continue the
+    same books with nothing but prices and the clock. Any other record is a run by itself.
+    """
+    first, last, run = None, 0, dict[str, list[Event]]()
+    for record in records:
+        by_book = _by_book(record.entries() or ())
+        if run and run.keys() == by_book.keys() and all(_continues(run[name], by_book[name]) for name in run):
+            for name, entries in by_book.items():
+                run[name] += entries
+        else:
+            if first:
+                yield first, last, run
+            first, run = record, by_book
+        last = record.offset
+    if first:
+        yield first, last, run
+
+
+def _continues(entries: list[Event], more: list[Event]) -> bool:
+    is_next = len(entries) < MAX_JOINED and more[0].seq == entries[-1].seq + 1
+    return is_next and _ROUTINE.issuperset(map(type, entries + more))
+
+
+def _calls_for_repeats(entries: Iterable[Event], after: int) -> bool:
+    return any(type(each) in (KillSwitchPulled, BookResumed, DifferenceFound) and each.seq > after for each in entries)
+
+
+def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:
+    """Return the entries of a journal record by book."""
+    by_book: dict[str, list[Event]] = {}
+    for entry in entries:
+        by_book.setdefault(entry.book, []).append(entry)
+    return by_book

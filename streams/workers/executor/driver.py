@@ -1,0 +1,262 @@
+"""Runs the executor's core against a venue, a clock and a log. The live worker and the simulation share it.
+
+The driver keeps one rule: the events of a step are durable before its command reaches the venue. Its standby places
+the stops that cannot wait for that.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from copy import deepcopy
+from typing import Protocol, runtime_checkable
+
+from quorum.agents.executor import messages as m
+from quorum.agents.executor import unlogged
+from quorum.agents.executor.core import blank, restore, resumed, step, unsafe_to_leave
+from quorum.agents.executor.state import Difference, State
+from quorum.agents.state.snapshot import NEVER
+from quorum.connectors.venues.protocol import IncompleteError, Venue
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.account import Account
+from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.venue import Refusal
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Part, Turns, supervise, why_failed
+
+IDLE_S = 0.1
+PATIENCE_NS = NS_PER_S // 2
+"""Time in ns for which the driver may be blocked before `Standby` takes over placing stops.
+
+A commit to the log usually takes milliseconds.
+"""
+_logger = logging.getLogger(__name__)
+
+
+class Log(Protocol):
+    """The executor's view of the event log: a book's order requests on `orders`, and its own records on `fills`."""
+
+    def read(self) -> Iterable[Event]:
+        """Return all of `orders`, then all of `fills`. Every order that `fills` mentions must be among them."""
+
+    def append(self, events: Sequence[Event]) -> None:
+        """Write events to `fills`, durably and in order. Raise if that fails or another executor has taken over."""
+
+
+@runtime_checkable
+class CachingLog(Protocol):
+    """A log that need not be read from its start."""
+
+    def replayed(self, start: State) -> State:
+        """Return the state that results from applying all of the log's records to the blank state `start`."""
+
+
+class Standby(Part):
+    """Keeps placing protective stops from a second thread, while the executor waits for the event log or recovers."""
+
+    def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
+        self._venue, self._clock = venue, clock
+        self.turn = threading.Semaphore()
+        """Held while calling the venue or changing the driver's state, but never while waiting for the log."""
+        self.unsent: Sequence[m.Command] = ()
+        """What the driver will send once the log has answered."""
+        self.is_stopping = False
+        """Whether the process is about to end, so that entries whose fills would need a stop are canceled."""
+        self._state: State | None = None
+        self._copy: State | None = None
+        self._starts_at = NEVER
+        self._sent: list[m.Command] = []
+        """Its changes that the venue has not refused, and that no driver knows of."""
+
+    @contextmanager
+    def relieved(self, state: State) -> Iterator[bool]:
+        """Suspend the standby during the block, so that only the driver calls the venue.
+
+        Yield whether the standby has placed or canceled an order since the previous such block.
+        """
+        self._starts_at = NEVER
+        with self.turn:
+            sent, self._sent = self._sent, []
+            self._state, self._copy, self.unsent = state, None, ()
+            if sent:
+                unlogged.suspect(state, sent)
+            yield bool(sent)
+            self._starts_at = self._clock() + PATIENCE_NS
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether the standby is managing stops now. A restarted process could not do so until the log is reachable."""
+        return self._copy is not None
+
+    def unsafe_to_leave(self) -> list[str]:
+        """Return the instruments that have no stop, or could end up without one if the executor quit now.
+
+        Orders that the standby has placed without the log are taken into account.
+        """
+        with self.turn:
+            state = self._copy or self._state
+            return unsafe_to_leave(state) if state else []
+
+    def turns(self) -> Turns:
+        try:
+            while True:
+                yield 0 if self.work() else IDLE_S
+        finally:
+            self._copy = None  # a crash may have left it half changed
+
+    def supervised(self, health: Health, stopping: threading.Event) -> None:
+        """Work until `stopping` is set. After a crash, report it and start again from the driver's state."""
+        supervise(why_failed, health, "standby", lambda: self, stopping)
+
+    def work(self) -> bool:
+        """Make the most urgent call to the venue, if the executor's main thread is held up by the log or recovering.
+
+        Return False if no call is due.
+        """
+        with self.turn:
+            if self._state is None or self._clock() < self._starts_at:
+                return False
+            if self._copy is None and unlogged.is_needed(self._state):
+                self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent, self._sent)
+            if (copy := self._copy) is None:
+                return False
+            copy.is_stopping = self.is_stopping
+            commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))[2]
+            for command in commands:
+                if is_change := isinstance(command, m.Change):
+                    self._sent.append(command)  # even if the call crashes
+                result = _attempt(copy.book, self._venue, command)
+                if isinstance(result, Refusal) and result.kind != "duplicate":
+                    self._sent.pop()
+                if is_change:
+                    _logger.warning("%s: sent while the log does not answer: %s: %s", copy.book, command, result)
+                step(copy, _answer(self._clock(), command, result))
+            return bool(commands)
+
+
+class Driver:
+    """The executor of one book at one venue. If a method raises, drop the driver and build a new one."""
+
+    def __init__(
+        self,
+        book: str,
+        account: Account,
+        venue: Venue,
+        log: Log,
+        clock: Callable[[], int],
+        standby: Standby | None = None,
+    ) -> None:
+        """Rebuild the state from the log. `clock` returns ns. Raises VenueError if the markets cannot be read."""
+        self._venue, self._log, self._clock = venue, log, clock
+        self.standby = standby or Standby(venue, clock)
+        with self.standby.turn:
+            markets = venue.markets()
+        if isinstance(log, CachingLog):
+            self.state = resumed(log.replayed(blank(book, account, venue.instruments, markets)))
+        else:
+            self.state = restore(book, account, venue.instruments, markets, log.read())
+        self.failure, self.failed_at = "", 0
+        """The last error of a call to the venue, and its time."""
+
+    def submit(self, request: m.Request | m.Halt) -> None:
+        """Queue an order request, a cancel or a halt (a pause or a kill), for `work` to act on.
+
+        Repeats and other venues' orders are ignored.
+        """
+        with self.standby.turn:
+            step(self.state, request)
+
+    def work(self) -> bool:
+        """Make the most urgent call to the venue. Return False if none is due; call again within a second."""
+        with self.standby.relieved(self.state):
+            _, events, commands = step(self.state, m.Tick(self._clock(), self._venue.pushed()))
+            self.standby.unsent = commands
+        self._write(events)
+        for command in commands:
+            with self.standby.relieved(self.state) as is_outdated:
+                if is_outdated and isinstance(command, m.Place | m.Amend):
+                    result: object = Refusal(kind="late", reason="stops have changed while the log did not answer")
+                else:
+                    result = _attempt(self.state.book, self._venue, command)
+                if isinstance(result, VenueError) and not self.state.is_known_to_fail(command):  # that has its alert
+                    self.failure, self.failed_at = str(result), self._clock()
+                events = step(self.state, _answer(self._clock(), command, result))[1]
+            self._write(events)
+        return bool(commands)
+
+    def _write(self, events: Sequence[Event]) -> None:
+        if events:
+            self._log.append(events)
+        for event in events:
+            if isinstance(event, DifferenceFound):
+                _logger.warning("%s: %s. %s", event.key, event.text, event.advice)
+
+
+def _attempt(book: str, venue: Venue, command: m.Command) -> object:
+    """Return the result of a call, or its VenueError."""
+    try:
+        return _call(venue, command)
+    except VenueError as error:
+        _logger.warning("%s: %s failed: %s", book, type(command).__name__, error)
+        return error
+
+
+def _answer(now: int, command: m.Command, result: object) -> m.Answer:
+    if isinstance(result, IncompleteError):
+        result = m.Failure(str(result), tuple(result.trades))
+    elif isinstance(result, ThrottledError):
+        result = m.Failure(is_throttled=True)
+    elif isinstance(result, VenueError):
+        result = m.Failure(str(result) if isinstance(result, UnreadableError) else "")
+    return m.Answer(now, command, result)
+
+
+def compare(
+    book: str, account: Account, venue: Venue, history: Iterable[Event], clock: Callable[[], int]
+) -> tuple[list[Difference], list[Event]]:
+    """Reconcile once without placing, canceling or writing anything. `history` is what `Log.read` returns.
+
+    Return the differences, and the events that an executor would write to catch up. Raises VenueError.
+    """
+    state = restore(book, account, venue.instruments, venue.markets(), history)
+    state.is_read_only = True
+    missed: list[Event] = []
+    now = clock()  # time stands still, so that no poll falls due twice
+    while True:
+        state, events, commands = step(state, m.Tick(now))
+        missed += events
+        if not commands:
+            return list(state.differences), missed
+        for command in commands:
+            missed += step(state, m.Answer(now, command, _call(venue, command)))[1]
+
+
+def _call(venue: Venue, command: m.Command) -> object:  # noqa: C901, PLR0911 # one per method of the port
+    match command:
+        case m.Place(placements):
+            return venue.place(placements)
+        case m.Cancel(placement, venue_order):
+            venue.cancel(placement, venue_order)
+            return None
+        case m.Amend(placement):
+            venue.amend(placement)
+            return None
+        case m.Find(placement):
+            return venue.find(placement)
+        case m.ReadQuote(instrument):
+            return venue.quote(instrument)
+        case m.Identify(instrument, venue_order):
+            return venue.client_id(instrument, venue_order)
+        case m.ReadMarkets():
+            return venue.markets()
+        case m.ReadOrders(instrument):
+            return venue.open_orders(instrument)
+        case m.ReadTrades(instrument, since):
+            return venue.trades(instrument, since)
+        case m.ReadFunding(instrument, since):
+            return venue.funding(instrument, since)
+        case m.ReadHoldings():
+            return venue.holdings()

@@ -1,0 +1,91 @@
+"""Runs the executor of a real account on Kafka. If a second executor starts, it takes over from the first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorum.agents.executor.messages import Halt
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.book.book import Book
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.errors import RecreatedError, ReplacedError
+from quorum.schemas.events.control import Command
+from quorum.schemas.topics import CONTROL
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.transports.kafka.admin import deployment
+from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, offset_at, read_back
+from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka_log import KafkaLog
+from quorum.streams.workers.executor.live_executor import Executing, halt_of
+from quorum.streams.workers.executor.topics import FencedLog, newest_report
+from quorum.streams.workers.sequencer.clock import SteadyClock
+
+MAX_POLL_RECORDS = 500
+
+
+class Halts:
+    """Follows pauses and kills on `control`. A repeated halt is harmless: it ends only what was decided before it."""
+
+    def __init__(self, kafka: Kafka, book: str) -> None:
+        progress = newest_progress(kafka, partition_of(book), [book]).get(book)
+        self._decided_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
+        self._end = bounds(kafka, CONTROL, 0)[1]
+        """A halt before this offset and that time has been obeyed by the desk, or refused for good."""
+        self._deployment = deployment(kafka)
+        start = offset_at(kafka, CONTROL, 0, max(0, self._decided_at - MAX_CLOCK_SKEW_NS) // NS_PER_MS)
+        self._waiting = list(read_back(kafka, CONTROL, 0, start))
+        """Commands from before the start. The first poll must have them, or an entry could be sent before."""
+        start = (self._waiting[-1].offset() or 0) + 1 if self._waiting else start
+        self._reader = Reader(kafka, {(CONTROL, 0): start}, reset="earliest")
+        self._kafka = kafka
+
+    def poll(self, book: Book, now: int) -> Iterator[Halt]:
+        """Yield the new halts that the book's desk would obey. Never waits."""
+        try:
+            self._reader.watch.check()
+        except RecreatedError:
+            self._reader.close()
+            self._reader = Reader(self._kafka, {(CONTROL, 0): 0}, reset="earliest")
+        messages, self._waiting = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0), []
+        for message in messages:  # an error on this topic must not stop orders
+            command = None if message.error() else read_own(message, Command)
+            if command is None or ((message.offset() or 0) < self._end and command.occurred_at < self._decided_at):
+                continue
+            if halt := halt_of(command, book, self._deployment, message.timestamp()[1] * NS_PER_MS, now):
+                yield halt
+
+    def close(self) -> None:
+        self._reader.close()
+
+
+class VenueExecutor(Executing):
+    """Executes a book's orders at one venue, and uses Kafka transactions to lock out any earlier executor."""
+
+    def __init__(
+        self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock, secret: str
+    ) -> None:
+        """`secret` is the account's, and signs what the executor writes to `fills`."""
+        super().__init__(KafkaLog(kafka), book, name, venue, health, clock)
+        self._kafka, self._secret = kafka, secret
+
+    def _take_over(self) -> FencedLog:
+        self._yield_to_successor()
+        return FencedLog(self._kafka, self._book.name, self._name, self._secret)
+
+    def _halts(self) -> Halts:
+        return Halts(self._kafka, self._book.name)
+
+    def _yield_to_successor(self) -> None:
+        """Raise ReplacedError if another executor has reported since this one did.
+
+        Kafka's error does not tell: it also fences a producer whose transaction timed out, and a producer that was cut
+        off may get no answer at all. Opening the log again would then take the account back.
+        """
+        if self._reported_at is not None:
+            newest = newest_report(self._kafka, self._book.name, self._name)
+            if newest is not None and newest.cause != self._id:
+                raise ReplacedError(
+                    f"another executor has taken over {self._book.name} at {self._name}; do not restart this one"
+                )

@@ -1,0 +1,222 @@
+"""Amazon Comprehend, in addition to the lexicons of the `sentiment` worker. It measures complete hours, within a cap.
+
+The daily cap holds across restarts: an hour's cost is in Kafka before its first call, as the metadata of an offset that
+nobody reads from. If the topic already has an hour's result, it is published again unchanged, and not paid twice.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from functools import partial
+from logging import getLogger
+from typing import Protocol
+
+import msgspec
+import pyarrow as pa
+from confluent_kafka import KafkaException, TopicPartition
+
+from quorum.archive.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
+from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
+from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
+from quorum.connectors.models.provider import FREE, CallError
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.texts import SentimentMeasured
+from quorum.schemas.events.verdicts import NOTHING
+from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.supervisor.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
+from quorum.streams.transports.kafka import reading
+from quorum.streams.transports.kafka.lag import current_places
+from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.feeds.windows import Windows, sentiment_windows
+from quorum.streams.workers.gateway.rate_limits import Circuit
+
+HOUR_S = 20.0
+"""Seconds allowed for scoring one hour's texts about one subject, because the next window has to wait."""
+GROUP = "sentiment-comprehend"
+"""Consumer group whose offset metadata stores what was spent."""
+TOPIC = TOPIC_OF[SentimentMeasured]
+Published = Mapping[str, SentimentMeasured]
+log = getLogger("quorum.comprehend")
+
+
+class Scorer(Protocol):
+    """A paid service that scores texts."""
+
+    def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
+        """Return a sentiment score from -1 to 1 for each text. Raises CallError on failure or after `within_s`."""
+
+
+class DailySpending(msgspec.Struct, frozen=True):
+    """USD spent on one UTC day, counted in days since 1970. Unfinished scoring counts at its worst-case cost."""
+
+    day: int = 0
+    usd: Decimal = NOTHING
+
+
+class Spending(Protocol):
+    """Stores what was spent across restarts."""
+
+    def read(self) -> DailySpending:
+        """Return the last value written."""
+
+    def write(self, spending: DailySpending) -> None:
+        """Store a value. It is durable on return."""
+
+
+class KafkaSpending:
+    """Spending, kept in the metadata of a consumer group's offset."""
+
+    def __init__(self, kafka: Kafka) -> None:
+        """Open no connection yet."""
+        self._kafka = kafka
+
+    def read(self) -> DailySpending:
+        """Return the last value written, or nothing spent if there is none.
+
+        Raises KafkaException if Kafka fails, KafkaError if the value is damaged.
+        """
+        with reading.Reader(self._kafka, group=GROUP) as reader:
+            committed = reader.committed([(TOPIC, 0)])[TOPIC, 0]
+        if committed.error is not None:
+            raise KafkaException(committed.error)
+        try:
+            return (
+                msgspec.json.decode(committed.metadata, type=DailySpending) if committed.metadata else DailySpending()
+            )
+        except msgspec.MsgspecError:
+            name = self._kafka.name(GROUP)
+            raise KafkaError(
+                f"Comprehend's spending, kept in consumer group {name!r}, is unreadable; delete the group"
+            ) from None
+
+    def write(self, spending: DailySpending) -> None:
+        """Store a value. Raises KafkaException if Kafka does not accept it."""
+        metadata = msgspec.json.encode(spending).decode()
+        with reading.Reader(self._kafka, group=GROUP) as reader:
+            position = TopicPartition(self._kafka.name(TOPIC), 0, 0, metadata)
+            (committed,) = reader.client.commit(offsets=[position], asynchronous=False)
+        if committed.error is not None:
+            raise KafkaException(committed.error)
+
+
+def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasured]:
+    """Return, by id, Comprehend's published results for hours that ended at `occurred_at` or later.
+
+    Results are published in the order in which hours end, so a partition is read back only to a block that begins with
+    an earlier hour.
+    """
+    found: dict[str, SentimentMeasured] = {}
+    for _, partition in current_places(kafka, [TOPIC]):
+        for block in reading.newest_first(kafka, TOPIC, partition):
+            events = [event for each in block if (event := read_own(each, SentimentMeasured))]
+            found |= {event.id: event for event in events if event.lexicon == NAME}
+            if events and events[0].occurred_at < occurred_at:
+                break
+    return found
+
+
+def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Windows:
+    """Return time windows that score texts' sentiment by word lists and, up to `per_day_usd`, by Comprehend."""
+    measurer = Measurer(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
+    return sentiment_windows(measurer.measure)
+
+
+class Measurer:
+    """Scores each hour's texts with Amazon Comprehend, within the daily budget. Only one thread may use it."""
+
+    def __init__(
+        self,
+        scorer: Scorer,
+        per_day_usd: Decimal,
+        spending: Spending,
+        published: Callable[[int], Published],
+        *,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        """`published` returns, by id, the published results for hours that ended at a given time or later."""
+        self._scorer, self._cap, self._spending = scorer, per_day_usd, spending
+        self._published, self._clock = published, clock
+        self._circuit = Circuit(NAME)
+        self._budget: CappedBudget | None = None
+        self._known: Published = {}
+
+    def measure(self, texts: pa.Table) -> Iterator[SentimentMeasured]:
+        """Yield the hourly sentiment of a table of texts with the columns `TEXT_COLUMNS`.
+
+        An hour is skipped if it would exceed the budget, or if scoring fails.
+        """
+        for hour in hours_of(texts):
+            rows = [row for row in hour.rows if readable(row["text"]).strip()]
+            if rows:
+                yield from self._hour(hour._replace(rows=rows))
+
+    def _hour(self, hour: Hour) -> Iterator[SentimentMeasured]:
+        budget = self._open_budget(hour)
+        id = measurement_id(NAME, hour)
+        if id in self._known:
+            COMPREHEND_HOURS.labels("repeated").inc()
+            yield self._known[id]
+            return
+        try:
+            scores = self._score(budget, id, [row["text"] for row in hour.rows])
+        except OverBudgetError as error:
+            _report_skipped(id, "over_budget", str(error))
+        except CallError as error:
+            _report_skipped(id, error.outcome, error.detail)
+        else:
+            COMPREHEND_HOURS.labels("measured").inc()
+            yield measured(NAME, THRESHOLD, hour, scores)
+
+    def _open_budget(self, hour: Hour) -> CappedBudget:
+        """Return the budget. For the first hour, load earlier results and spending."""
+        if self._budget is None:
+            self._known = self._published(hour.opened + INTERVAL_NS)
+            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap), _warn)
+            before = self._spending.read()
+            usd = min(before.usd, self._cap)
+            budget.settle(budget.reserve(NAME, usd, before.day * NS_PER_DAY), usd)
+            self._budget = budget
+        return self._budget
+
+    def _score(self, budget: CappedBudget, id: str, texts: list[str]) -> list[float]:
+        """Score the texts of an hour. Raises OverBudgetError, or the CallError of the first call that fails."""
+        now = self._clock()
+        if not self._circuit.admits(now):
+            raise CallError("unavailable", f"circuit open: {self._circuit.reason}", FREE)
+        calls = [texts[n : n + MAX_TEXTS] for n in range(0, len(texts), MAX_TEXTS)]
+        hold = budget.reserve(NAME, sum(map(cost, calls), NOTHING), now)
+        day = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
+        self._spending.write(DailySpending(now // NS_PER_DAY, day))
+        self._circuit.began(id, now)
+        until = time.monotonic() + HOUR_S
+        scores: list[float] = []
+        paid = NOTHING
+        try:
+            for call in calls:
+                paid += cost(call)
+                scores += self._scorer.scores(call, until - time.monotonic())
+        except CallError as error:
+            if error.reply == FREE:  # the call was not accepted, so it is free
+                paid -= cost(call)
+            outside = error.outcome in ("throttled", "timeout", "unavailable")
+            self._circuit.ended(id, worked=False if outside else None, now=self._clock())
+            raise
+        finally:
+            budget.settle(hold, paid)
+            COMPREHEND_USD.inc(float(paid))
+        self._circuit.ended(id, worked=True, now=self._clock())
+        return scores
+
+
+def _report_skipped(id: str, outcome: str, why: str) -> None:
+    COMPREHEND_HOURS.labels(outcome).inc()
+    log.warning("hour not measured by Comprehend", extra={"event": id, "outcome": outcome, "error": why})
+
+
+def _warn(alert: CapAlert) -> None:
+    log.warning("Comprehend budget", extra={"error": alert.text})

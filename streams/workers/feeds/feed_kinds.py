@@ -1,0 +1,38 @@
+"""Creates a feed of the kind that its settings name."""
+
+from __future__ import annotations
+
+from pkgutil import resolve_name
+
+from quorum.connectors.feeds.protocol import Feed
+from quorum.connectors.feeds.settings import (
+    ActionsFeed,
+    ExchangeFeed,
+    FilesFeed,
+    IbFeed,
+    Kind,
+    NewsApiFeed,
+    RssFeed,
+    SourceFeed,
+    WebhookFeed,
+    XFeed,
+)
+
+_FEEDS = {
+    ExchangeFeed: "quorum.connectors.feeds.exchange:Exchange",
+    ActionsFeed: "quorum.streams.workers.feeds.corporate_action_feed:Actions",
+    IbFeed: "quorum.connectors.feeds.ib:InteractiveBrokers",
+    XFeed: "quorum.connectors.feeds.x:X",
+    NewsApiFeed: "quorum.connectors.feeds.newsapi:NewsApi",
+    RssFeed: "quorum.connectors.feeds.rss:Rss",
+    SourceFeed: "quorum.connectors.feeds.source:PolledSource",
+    FilesFeed: "quorum.streams.workers.feeds.file_feed:Files",
+    WebhookFeed: "quorum.connectors.feeds.webhook:Webhook",
+}
+"""Module and class of each kind. They are imported when used, because ccxt, aiohttp and pyarrow are slow to load."""
+
+
+def open_feed(name: str, settings: Kind) -> Feed:
+    """Return the feed `name`, not yet connected. Raises FeedError if its settings cannot be used."""
+    feed: Feed = resolve_name(_FEEDS[type(settings)])(name, settings)
+    return feed

@@ -1,0 +1,89 @@
+"""A book's budget for outside models, and the log in which each call is written before it costs money.
+
+A gateway reads back the last day's spending and answers, and only then allows calls. So caps hold across restarts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from queue import SimpleQueue
+from typing import Protocol
+
+from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget
+from quorum.connectors.voters import Voter
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import LogError
+from quorum.schemas.events.notices import Severity
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.verdicts import CallEvent, ModelCallEnded, ModelCallStarted
+from quorum.streams.supervisor.monitoring import metrics
+from quorum.streams.workers.gateway.concurrent_calls import drained
+
+ModelCall = ModelCallStarted | ModelCallEnded
+HISTORY_NS = NS_PER_DAY
+"""How far back to read. It covers the current UTC day and every question that can still be open."""
+SPAN_NS = {"hour": 60 * NS_PER_MIN, "day": NS_PER_DAY}
+ModelClients = Callable[[Book, Budget, Callable[[CallEvent], None], Callable[[], int]], Mapping[str, Voter]]
+"""Builds the outside models of a book, as `connectors.models.model_clients` does."""
+
+
+class CallWriter(Protocol):
+    """Stores model calls."""
+
+    def append(self, event: CallEvent) -> None:
+        """Write an event. Raises LogError if a call's start cannot be stored: do not make the call."""
+
+
+class Account:
+    """One book's budget for model calls, with the log that records them. Any thread may use it.
+
+    `log` is None, and no call is allowed, unless this gateway is responsible for the book.
+    """
+
+    def __init__(self, book: Book, alert: Callable[[AlertRaised], None], clock: Callable[[], int]) -> None:
+        """Start closed, with nothing spent. `alert` may be called from any thread."""
+        self.book = book
+        self.log: CallWriter | None = None
+        self._alert, self._clock = alert, clock
+        self.budget = CappedBudget(book.budget, self._on_cap_alert)
+        self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
+
+    def record_call(self, event: CallEvent) -> None:
+        """Write a call's start or end to the log. For a start, return once it is stored.
+
+        Raises LogError if no call may be made.
+        """
+        log = self.log
+        if log is not None:
+            log.append(event)
+        elif isinstance(event, ModelCallStarted):
+            raise LogError(f"no call was made: book {self.book.name} belongs to another gateway now")
+        if isinstance(event, ModelCallStarted):
+            if event.attempt > 1:
+                self._retries.put(event)
+        elif isinstance(event, ModelCallEnded):
+            metrics.model_call(self.book.models[event.model].kind, event)
+
+    def retries(self) -> Iterator[ModelCallStarted]:
+        """Return new retries, which are not yet counted against the model's rate limit."""
+        return drained(self._retries)
+
+    def update_metrics(self) -> None:
+        """Update the metrics of how much of each cap is spent."""
+        for cap in self.budget.caps(self._clock()):
+            share = float(cap.spent_usd / cap.cap_usd) if cap.cap_usd else 1.0
+            metrics.CAP_USED.labels(self.book.name, cap.model, cap.span).set(share)
+
+    def _on_cap_alert(self, alert: CapAlert) -> None:
+        now, span_ns = self._clock(), SPAN_NS.get(alert.span, 0)
+        window = alert.at // span_ns if span_ns else 0
+        if span_ns and window != now // span_ns:
+            return  # a past hour or day, which raised its own alert
+        cause = f"{self.book.name}/{alert.model}/{alert.span}/{window}/{'reached' if alert.reached else 'near'}"
+        self._alert(alert_of(self.book.name, cause, now, "critical" if alert.reached else "warning", alert.text))
+
+
+def alert_of(book: str, cause: str, now: int, severity: Severity, text: str) -> AlertRaised:
+    """Build a gateway alert. Its id is derived from `cause`, so that the same alert is raised once."""
+    return derived_event(AlertRaised, cause, "gateway", 0, book=book, at=now, severity=severity, text=text)

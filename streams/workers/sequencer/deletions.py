@@ -1,0 +1,65 @@
+"""Tells books that input records were deleted before their sequencer read them.
+
+Nobody knows what those records were, so every book that could have had one among them is told.
+"""
+
+from __future__ import annotations
+
+from quorum.schemas.base import derived_event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.topics import CONTROL, EXTERNAL_TARGETS, FILL_TOPICS, FILLS, PAPER_FILLS, TARGETS
+from quorum.streams.transports.kafka.settings import partition_of
+
+HALTING = (*FILL_TOPICS, CONTROL)
+"""Topics after whose loss a book may be wrong about its positions, or may have missed a kill."""
+_REMEDIES = {
+    FILLS: "Compare the book's positions and orders with the venue's, and have missing fills written again",
+    PAPER_FILLS: "Check the book's positions and orders in `quorum status`",
+    CONTROL: "Repeat every command that was not confirmed, above all a kill or a pause",
+    TARGETS: "Check the positions, because the strategy may have asked for an exit or a halt",
+    EXTERNAL_TARGETS: "Send the present targets again",
+}
+"""What to do for each topic whose loss is critical."""
+
+
+def may_affect(book: Book | None, topic: str, partition: int) -> bool:
+    """Return whether a partition of an input topic may have records for a book.
+
+    `book` is None if its settings are unknown; the result is then True.
+    """
+    if book is None:
+        return True
+    is_own_partition = partition == partition_of(book.name)  # Quorum's executors write to no other
+    if topic == FILLS:
+        return is_own_partition or not book.accounts or any(each.kind == "own" for each in book.accounts.values())
+    if topic == PAPER_FILLS:
+        return is_own_partition and not book.accounts
+    return topic != EXTERNAL_TARGETS or book.strategy.rule == "external"
+
+
+def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
+    """Build the alert that records of an input topic were deleted before the book's sequencer had read them.
+
+    It is dated `now`, in ns. A `deletion_halt` causes an alert too, but that one is dated before the outage.
+    """
+    severity, text = "critical" if topic in _REMEDIES else "warning", f"{_problem(topic)}. {_advice(topic)}"
+    return derived_event(AlertRaised, book, f"deleted-{topic}", now, book=book, at=now, severity=severity, text=text)
+
+
+def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
+    """Build the event that halts a book because records of an input topic were deleted before they were read.
+
+    `seq` is the book's last journal entry, and `at` is that entry's time in ns.
+    """
+    fields = {"about": "trades", "text": _problem(topic), "advice": _advice(topic)}
+    return derived_event(DifferenceFound, book, f"deleted-{topic}", seq, book=book, at=at, **fields)
+
+
+def _problem(topic: str) -> str:
+    return f"records of topic {topic} were deleted before they were read"
+
+
+def _advice(topic: str) -> str:
+    return f"{_REMEDIES.get(topic, 'The book goes on without them')} (docs/runbook/deleted-inputs.md)"

@@ -1,0 +1,156 @@
+"""The books that run, with their settings. Every worker reads them from topic `books`.
+
+Desks write the topic as they process the journal. Workers therefore need no book lists of their own, and any
+disagreement between them is short.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+from itertools import chain
+from logging import getLogger
+
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book, book_of
+from quorum.schemas.errors import BookError, QuorumError
+from quorum.schemas.events.lifecycle import BookChanged, BookRetired
+from quorum.schemas.fields import MAX_SETTINGS_CHARS
+from quorum.schemas.topics import BOOKS
+from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.transports.event_log import EventLog
+
+POLL_S = 0.5
+LOST_SETTINGS = (
+    f"`{BOOKS}` lacks its settings; `quorum books apply BOOK.yaml --edits` or `quorum live` takes them from its journal"
+    " (docs/runbook/lost-topic.md)"
+)
+log = getLogger("quorum.registry")
+
+
+class Registry(Part):
+    """The running books. One thread reads the topic; any thread may query the result."""
+
+    def __init__(self, event_log: EventLog, books: Iterable[Book] = ()) -> None:
+        """Start with `books` only; `load` reads the topic."""
+        self._tail = event_log.tail(BOOKS)
+        self._running = {book.name: book for book in books}
+        self.books = tuple(self._running.values())
+        """The running books, sorted by name. The tuple remains the same object until something changes."""
+        self.retired: frozenset[str] = frozenset()
+        """The names of the retired books."""
+        self.files = dict(self._running)
+        """What each book's file said at the last start that applied it, or else the book's first settings."""
+        self.unreadable: dict[str, str] = {}
+        """Why this version cannot read the latest settings of a book, by name."""
+        self._started_at: dict[str, int] = {}
+
+    def unknown(self, books: Iterable[Book]) -> list[str]:
+        """Return the names of those books that neither run nor have been retired."""
+        return sorted({book.name for book in books} - {book.name for book in self.books} - self.retired)
+
+    def book(self, name: str) -> Book:
+        """Return the settings of a running book. Raises QuorumError if there is none of that name."""
+        if book := self._running.get(name):
+            return book
+        retired, running = " (it has been retired)" if name in self.retired else "", ", ".join(sorted(self._running))
+        raise QuorumError(f"no book {name!r} is running{retired}; running books: {running or 'none'}")
+
+    def started_at(self, book: str) -> int:
+        """Return the time in ns at which a book began; 0 if unknown."""
+        return self._started_at.get(book, 0)
+
+    @property
+    def first_book(self) -> str:
+        """Return the first book that ever ran here, retired or not; empty if there was none.
+
+        All workers agree on it, whatever changes later, so it determines which of them does the work that only one may
+        do.
+        """
+        return min(self._started_at or self._running, key=lambda book: (self.started_at(book), book), default="")
+
+    def load(self) -> None:
+        """Read the topic to its current end. Raises LogError if it cannot be read."""
+        for event in chain.from_iterable(self._tail.catch_up()):
+            self._apply(event)
+
+    def turns(self) -> Turns:
+        """Keep the running books' settings up to date from the topic `books`, until stopped."""
+        while True:
+            yield 0
+            self.refresh(POLL_S)
+
+    def refresh(self, wait_s: float = 0.0) -> bool:
+        """Process new records. Return whether there were any."""
+        events = self._tail.poll(wait_s)
+        for event in events:
+            self._apply(event)
+        return bool(events)
+
+    def _apply(self, event: Event) -> None:
+        if isinstance(event, BookChanged) and event.book not in self.retired:  # desks may resend it
+            try:
+                book = book_of(event.settings)
+            except BookError as error:  # written by another version of the software
+                self.unreadable[event.book] = str(error)
+                log.error(  # noqa: TRY400 - one sentence
+                    "book ignored: this version cannot read its settings",
+                    extra={"book": event.book, "error": str(error)},
+                )
+                return
+            if book.name != event.book:
+                log.error("settings ignored: they are another book's", extra={"book": event.book})
+                return
+            self.unreadable.pop(book.name, None)
+            self.files = {book.name: book} | self.files
+            if event.file:
+                with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
+                    text = zlib.decompressobj().decompress(event.file, 4 * MAX_SETTINGS_CHARS).decode()
+                    self.files = self.files | {book.name: book_of(text)}
+            self._started_at = {book.name: event.observed_at} | self._started_at
+            self._running = self._running | {book.name: book}
+        elif isinstance(event, BookRetired):
+            self._running = {name: book for name, book in self._running.items() if name != event.book}
+            self.retired = self.retired | {event.book}
+        self.books = tuple(self._running[name] for name in sorted(self._running))
+
+    def close(self) -> None:
+        """Disconnect."""
+        self._tail.close()
+
+
+def loaded_registry(event_log: EventLog) -> Registry:
+    """Return the books that run now. Raises LogError if they cannot be read."""
+    with closing(Registry(event_log)) as registry:
+        registry.load()
+    return registry
+
+
+class FollowingPart(Part):
+    """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change.
+
+    While there is no such book, nothing runs.
+    """
+
+    def __init__(
+        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], Part]
+    ) -> None:
+        self._registry, self._needs, self._make = registry, needs, make
+
+    def turns(self) -> Turns:
+        while True:
+            known = self._registry.books
+            books = list(filter(self._needs, known))
+            with closing(self._make(books).turns() if books else _idle()) as turns:
+                for pause_s in turns:
+                    yield pause_s
+                    if self._registry.books is not known:
+                        known = self._registry.books
+                        if list(filter(self._needs, known)) != books:
+                            break
+
+
+def _idle() -> Turns:
+    while True:
+        yield POLL_S

@@ -1,0 +1,181 @@
+"""Runs a live book's strategy in a child process, so that a crash, a hang or endless output stops no other book.
+
+The child gets none of Quorum's keys and no connection to the log. Its replies are validated like any other input. This
+is not a sandbox: the code has all the permissions of the user who runs it.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterable, Mapping
+from logging import getLogger
+from multiprocessing.connection import Connection, Pipe
+from signal import SIG_IGN, signal
+from typing import IO, NoReturn
+
+import msgspec
+
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.errors import QuorumError, RefusedError
+from quorum.strategies.host.follower import Answer, Follower
+from quorum.strategies.isolation import MAX_REPLY_BYTES, environment_for_own_code
+from quorum.streams.supervisor.shutdown import SIGNALS
+
+HUNG_S = 300.0
+"""Seconds after which a call to the strategy's process counts as hung. The desk blocks new entries much sooner."""
+POLL_S = 0.2
+MAX_ANSWERS = 100
+MAX_LINE_BYTES, MAX_LINES_PER_MINUTE = 2_000, 200
+"""How much of the child's output is logged."""
+log = getLogger("quorum.strategy")
+
+
+class ProcessLostError(QuorumError):
+    """The strategy's process has exited, is hanging, or has sent an invalid reply."""
+
+    def __init__(self, reason: str, *, has_hung: bool = False) -> None:
+        super().__init__(f"its process {reason}")
+        self.has_hung = has_hung
+
+
+class _Reply(msgspec.Struct):
+    values: list[bytes]
+    seq: int
+    is_loaded: bool
+    has_ended: bool
+
+
+class FollowerProcess:
+    """Runs a book's strategy (a `Follower`) in a child process, and forwards calls to it.
+
+    A call raises ProcessLostError if the process fails. After that, only `close` may be called.
+    """
+
+    def __init__(self, name: str, banned: Mapping[str, str]) -> None:
+        """Start the child. `banned` has the reasons for which it must not run some `code`."""
+        self._name, self.seq, self.is_loaded, self.has_ended = name, 0, False, False
+        self.code = ""
+        """Digests of the files that it has last begun to run."""
+        self._pipe, theirs = Pipe()
+        with theirs:
+            program = f"from {__name__} import main; main({theirs.fileno()})"
+            self._process = subprocess.Popen(  # noqa: S603 - our own module
+                [sys.executable, "-Puc", program, name, msgspec.json.encode(banned)],
+                env=environment_for_own_code(),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+        threading.Thread(target=_log_output, args=(name, self._process.stdout), daemon=True).start()
+        log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
+
+    def feed(self, entries: Iterable[Event]) -> None:
+        """Pass journal entries to the strategy in the child process."""
+        self._call("feed", *map(encode, entries))
+
+    def answers(self, now: int) -> list[Event]:
+        """Return the validated events that the strategy and the risk file want published at `now`, in ns."""
+        return self.respond((), now)
+
+    def respond(self, entries: Iterable[Event], now: int) -> list[Event]:
+        """Do `feed` and `answers` in one round trip."""
+        try:
+            answers = [*map(decode, self._call("respond", b"%d" % now, *map(encode, entries))[:MAX_ANSWERS])]
+        except RefusedError as error:
+            raise ProcessLostError(f"has sent an invalid answer: {error}") from None
+        if not all(isinstance(each, Answer) and each.book == self._name for each in answers):
+            raise ProcessLostError("has sent an event that is not an answer for its book")
+        return answers
+
+    def snapshot(self) -> bytes:
+        """Return the strategy's serialized state; empty if there is none to save."""
+        return b"".join(self._call("snapshot"))
+
+    def restore(self, data: bytes) -> bool:
+        """Restore the strategy's state from a snapshot, and return whether that succeeded."""
+        self._call("restore", data)
+        return self.seq > 0
+
+    def kill(self) -> None:
+        """End the child. Any thread may call this."""
+        self._process.kill()
+
+    def close(self) -> None:
+        """End the child, and free what it has used."""
+        self.kill()
+        self._process.wait()
+        self._pipe.close()
+        if self._process.stdin:
+            self._process.stdin.close()
+
+    def _call(self, method: str, *values: bytes) -> list[bytes]:
+        try:
+            self._pipe.send((method, values))
+            waited_s = 0.0  # counted, because time also passes while both processes are suspended
+            while waited_s < HUNG_S:
+                if not self._pipe.poll(POLL_S):
+                    waited_s += POLL_S if self.code else 0.0
+                    continue
+                reply: _Reply | str = msgspec.msgpack.decode(self._pipe.recv_bytes(MAX_REPLY_BYTES), type=_Reply | str)
+                if isinstance(reply, _Reply):
+                    self.seq, self.is_loaded, self.has_ended = reply.seq, reply.is_loaded, reply.has_ended
+                    return reply.values
+                self.code = reply
+        except (EOFError, OSError, msgspec.MsgspecError):
+            raise ProcessLostError("has crashed or was killed; see the worker's log") from None
+        raise ProcessLostError(f"has not answered for {HUNG_S:g} s", has_hung=True)
+
+
+def _log_output(book: str, output: IO[bytes]) -> None:
+    """Log what the child prints. Beyond the limit it is dropped, slowly enough to cost the worker nothing."""
+    lines, until_s = 0, 0.0
+    with output:
+        while line := output.readline(MAX_LINE_BYTES):
+            if time.monotonic() >= until_s:
+                lines, until_s = 0, time.monotonic() + 60
+            lines += 1
+            if lines <= MAX_LINES_PER_MINUTE:
+                log.info("%s", line.decode(errors="replace").rstrip(), extra={"book": book})
+            elif lines % MAX_LINES_PER_MINUTE == 1:
+                time.sleep(0.01)
+
+
+def main(descriptor: int) -> NoReturn:
+    """Answer the parent's calls until it is gone."""
+    for number in SIGNALS:  # systemd signals all processes, and the parent still needs the state
+        signal(number, SIG_IGN)
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    pipe, banned = Connection(descriptor), msgspec.json.decode(sys.argv[2], type=dict[str, str])
+
+    def objection(book: Book) -> str:
+        code = " ".join(each.sha256 for each in book.hosted_code)
+        pipe.send_bytes(msgspec.msgpack.encode(code))
+        return banned.get(code, "")
+
+    follower = Follower(sys.argv[1], objection=objection)
+    while True:
+        found: list[bytes] = []
+        match pipe.recv():
+            case "feed", lines:
+                follower.feed(map(decode_own, lines))
+            case "respond", [now, *lines]:
+                found += map(encode, follower.respond(map(decode_own, lines), int(now)))
+            case "snapshot", _:
+                found.append(follower.snapshot())
+            case "restore", [data]:
+                follower.restore(data)
+        pipe.send_bytes(msgspec.msgpack.encode(_Reply(found, follower.seq, follower.is_loaded, follower.has_ended)))
+
+
+def _exit_with_parent() -> NoReturn:
+    """Exit when standard input closes, even if the strategy hangs."""
+    os.read(0, 1)
+    os._exit(0)

@@ -13,7 +13,7 @@ import time
 from collections import Counter
 
 from quorum.schemas.codec import encode
-from tests.support.executor.simulation import CALM_BOUND_S, OWNER_S, RECOVERY_BOUND_S, Session
+from tests.support.agents.executor.simulation import CALM_BOUND_S, OWNER_S, RECOVERY_BOUND_S, Session
 
 
 def main() -> int:

@@ -25,7 +25,7 @@ from quorum.streams.workers.executor.driver import Driver
 from quorum.streams.workers.executor.topics import FencedLog
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from tests.support.executor.world import Clock, World, market_of
+from tests.support.agents.executor.world import Clock, World, market_of
 
 LINKS = ("id", "cause", "order", "placement", "protects")
 

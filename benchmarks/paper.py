@@ -65,7 +65,7 @@ PRELOADED = (
     "cli.live.optional_parts",
     "cli.live.paper_dashboard",
     "api.embedded_server",
-    "streams.supervisor.hosting.embedded",
+    "streams.hosting.embedded",
     "connectors.lazy_ccxt",
 )
 MAX_GROWTH, MAX_RESTART_S, MAX_P99_MS = 1.05, 5, 10

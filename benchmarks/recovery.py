@@ -32,12 +32,12 @@ from deploy.kafka.broker import Broker
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import ORDERS, PAPER_FILLS
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.cluster import wait_until
 from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, read_events
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 
 BOOK = "bench"
 PARTITION = partition_of(BOOK)

@@ -33,10 +33,10 @@ from quorum.connectors.venues.protocol import PATIENCE_S
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.workers.executor.driver import IDLE_S, Driver
 from quorum.testkit.venue.faults import Call, Fault
+from tests.support.agents.executor.invariants import check_agreement
+from tests.support.agents.executor.world import KilledError, World
 from tests.support.connectors.venues.rig import Rig
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.invariants import check_agreement
-from tests.support.executor.world import KilledError, World
 
 CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before", "hanging", "lost exit")
 HUNG: dict[str, Call] = {

@@ -85,7 +85,7 @@ def be_paper(books: Path, now: int, feed: Feed | None, *arguments: str) -> None:
     patch.object(Worker, "run", run_with_feed).start()
     for owner, name in ((time, "time_ns"), (SteadyClock, "__call__"), (SteadyClock, "latest")):
         patch.object(owner, name, lambda *_: WEEK_CLOCK[0]).start()
-    for interval in ("embedded.host.SNAPSHOT_EVERY_NS", "strategy.worker.SAVE_EVERY_NS"):
+    for interval in ("transports.embedded.host.SNAPSHOT_EVERY_NS", "workers.strategy.worker.SAVE_EVERY_NS"):
         patch(f"quorum.streams.{interval}", NS_PER_DAY // 4).start()
     with suppress(AttributeError):  # earlier commits have none
         patch("quorum.streams.transports.embedded.archiver.LOOK_S", 0.5).start()  # its ten seconds would be a week here

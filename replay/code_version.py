@@ -10,7 +10,10 @@ from types import ModuleType
 
 import msgspec
 
-from quorum import agents, schemas
+from quorum import agents, indicators, ledger, market, schemas, series
+
+PURE_PACKAGES = agents, indicators, series, ledger, market, schemas
+"""All code that a decision depends on, apart from the user's own."""
 
 
 class Software(msgspec.Struct, frozen=True):
@@ -25,8 +28,8 @@ class Software(msgspec.Struct, frozen=True):
 
 
 def this_software() -> Software:
-    """Return the running Quorum version, with a digest of the source code of `agents` and `schemas`."""
-    return software_of(agents, schemas)
+    """Return the running Quorum version, with a digest of the source code that makes decisions."""
+    return software_of(*PURE_PACKAGES)
 
 
 @cache

@@ -68,6 +68,11 @@ fi
 # The lock includes setuptools, so installing the project needs no network.
 $pip install --quiet --no-index --no-build-isolation --no-deps --editable .
 
+# That installs an import hook, which editors cannot follow because they run no code. They do follow a plain path. It
+# comes after the installed packages, so the clone's other folders hide none of those.
+site=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
+pwd >"$site/quorum-for-editors.pth"
+
 # `make live` imports less than half of what follows, and compiles that itself.
 [ "$lock" != requirements/paper.lock ] || exit 0
 

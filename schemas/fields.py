@@ -197,4 +197,4 @@ def as_name(text: str) -> str:
 
 
 Regime = Literal["calm", "trending", "turbulent"]
-"""State of an instrument's market: see `agents.common.regime`."""
+"""State of an instrument's market: see `agents.ingestion.indicators.regime_of`."""

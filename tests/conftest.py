@@ -62,7 +62,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_finish() -> None:
     """Import the commands' modules now. One that was first imported during a test would keep that test's mocks."""
     if cli := sys.modules.get("quorum.cli"):
-        packages = cli, import_module("quorum.streams.supervisor.hosting")
+        packages = cli, import_module("quorum.streams.hosting")
         for module in (x for each in packages for x in pkgutil.walk_packages(each.__path__, f"{each.__name__}.")):
             with suppress(ModuleNotFoundError):  # not every environment has every extra
                 import_module(module.name)

@@ -11,8 +11,8 @@ from quorum.api.security.access import Access
 from quorum.api.served_books import Sources
 from quorum.api.server import server_of
 from quorum.schemas.errors import LogError
+from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.restart_loop import Part, Turns
-from quorum.streams.transports.event_log import EventLog
 
 TURN_S = 1.0
 

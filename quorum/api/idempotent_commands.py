@@ -23,7 +23,7 @@ from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.streams.ops.command_outcome import NOT_SENT, Outcome, Status
 
 if TYPE_CHECKING:
-    from quorum.streams.transports.event_log import EventLog
+    from quorum.streams.event_log import EventLog
 
 MAX_WAITING = 16
 """Commands that may wait for their effect at once. Each takes a thread and on Kafka several clients."""

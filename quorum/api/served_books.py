@@ -29,8 +29,8 @@ from quorum.storage.study import STUDY, Study
 
 if TYPE_CHECKING:
     from quorum.reports.timeline.timeline import Timeline
+    from quorum.streams.event_log import EventLog
     from quorum.streams.ops.live_timelines import Follower
-    from quorum.streams.transports.event_log import EventLog
 
 MAX_LOADED_RUNS = 4
 MAX_DEPTH = 3

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
     from quorum.schemas.events.control import Command
+    from quorum.streams.event_log import EventLog
     from quorum.streams.transports.embedded.log import EmbeddedLog
-    from quorum.streams.transports.event_log import EventLog
     from quorum.streams.transports.kafka.settings import Kafka
 
 NOT_YET = 7
@@ -158,6 +158,6 @@ def send(event: Command, wait_s: float) -> int:
 
 def kafka_log() -> EventLog:
     """Return the log on the cluster that QUORUM_KAFKA_* names."""
-    from quorum.streams.transports.kafka_log import KafkaLog
+    from quorum.streams.kafka_log import KafkaLog
 
     return KafkaLog(cluster())

@@ -68,7 +68,7 @@ class Node(NamedTuple):
     @property
     def is_users(self) -> bool:
         """Whether its function comes from a strategy file."""
-        return bool(self.function) and not self.function.__module__.startswith("quorum.agents.")
+        return bool(self.function) and not self.function.__module__.startswith(("quorum.indicators.", "quorum.series."))
 
 
 def is_record(value: object) -> bool:

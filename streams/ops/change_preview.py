@@ -14,8 +14,8 @@ from quorum.strategies.host.host import Host
 from quorum.strategies.host.strategy import rebalances
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import live
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.changes import present_state
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.sequencer.registry import Registry
 
 MAX_SHOWN = 80

@@ -20,8 +20,8 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.command_signing import signed
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 

@@ -13,7 +13,7 @@ from quorum.connectors.files.user_folders import user_path
 from quorum.schemas.errors import FileAccess, QuorumError
 from quorum.schemas.events.control import Command
 from quorum.schemas.signing import signed_part
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey

@@ -28,11 +28,11 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import BOOKS, EXECUTORS, FILL_TOPICS, ORDERS, PROGRESS, TOPIC_OF
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.command_signing import signed
 from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
-from quorum.streams.transports.event_log import EventLog
 
 E = TypeVar("E", bound=Event)
 POLL_S = 0.2

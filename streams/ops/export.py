@@ -26,8 +26,8 @@ from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.storage.unjournaled import Unjournaled
+from quorum.streams.event_log import BookLog
 from quorum.streams.ops.input_check import check_inputs
-from quorum.streams.transports.event_log import BookLog
 
 
 class Exported(msgspec.Struct, frozen=True):

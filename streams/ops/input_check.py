@@ -29,8 +29,8 @@ from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import BOOKS, DEAD_LETTERS, TOPIC_OF, TOPICS, identity
 from quorum.storage.rundir import RunDir
 from quorum.storage.unjournaled import Unjournaled
+from quorum.streams.event_log import BookLog
 from quorum.streams.pace import BEHIND_NS
-from quorum.streams.transports.event_log import BookLog
 from quorum.streams.transports.raw_records import Record
 from quorum.streams.workers.sequencer.deletions import deletion_alert
 from quorum.streams.workers.sequencer.intake import ADDRESSED, Intake, head_of

@@ -8,9 +8,9 @@ from logging import getLogger
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import BOOKS
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.commands import command
 from quorum.streams.supervisor.restart_loop import Part, Turns
-from quorum.streams.transports.event_log import EventLog
 
 WAIT_S = 10.0
 PAUSE_S = 0.5

@@ -21,14 +21,14 @@ from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
 from quorum.series.quoted import QUOTED
 from quorum.storage.rundir import new_run
+from quorum.streams.hosting.agent_parts import DeskPart
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervisor.agent_parts import DeskPart
 from quorum.streams.supervisor.restart_loop import Part, Threads
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.settings import FOREVER, Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.gateway.gateway import Gateway
 
 END_S = 30.0

@@ -1,1 +1,1 @@
-"""Starts the workers in threads and processes, restarts those that fail, reports their health, and shuts them down."""
+"""Runs workers in threads and processes, restarts those that fail, reports their health, and shuts them down."""

@@ -1,1 +1,1 @@
-"""Where live books keep their events: on Kafka, or in a SQLite file. `event_log.py` is the interface of both."""
+"""Where live books keep their events: on Kafka, or in a SQLite file. `streams.event_log` is the interface of both."""

@@ -134,6 +134,6 @@ def test_tests_share_only_what_is_in_the_support_package() -> None:
     assert [path for path in elsewhere if not re.search(r"/(test_\w+|conftest)\.py$", path)] == []
 
 
-@pytest.mark.parametrize("text", ["from tests.agents.test_risk import x", "from benchmarks import speed"])
+@pytest.mark.parametrize("text", ["from tests.agents.risk.test_risk import x", "from benchmarks import speed"])
 def test_a_borrowed_helper_is_found(text: str) -> None:
     assert borrowed_helpers(parse(text, "tests/cli/test_planted.py"))

@@ -17,9 +17,11 @@ from tests.support.architecture.tree import Source, parse, sources
 Check = Callable[[Source], list[str]]
 
 
-@pytest.mark.parametrize("package", ["schemas", "agents"])
+@pytest.mark.parametrize(
+    "package", ["schemas", "quorum/market", "quorum/ledger", "quorum/series", "quorum/indicators", "agents"]
+)
 @pytest.mark.parametrize("check", [import_violations, call_violations, arithmetic_violations, set_order_violations])
-def test_schemas_and_agents_are_pure(check: Check, package: str) -> None:
+def test_the_agents_and_all_that_they_import_are_pure(check: Check, package: str) -> None:
     found = sources(package)
     assert found
     assert [violation for source in found for violation in check(source)] == []

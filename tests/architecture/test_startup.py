@@ -14,7 +14,17 @@ from tests.support.architecture.tree import ROOT
 
 SLOW = frozenset("jinja2 msgspec numpy pandas plotly pyarrow rich yaml".split())
 """Packages that are slow to import."""
-NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "reports", "streams"}
+NEEDED_LATER = SLOW | {
+    "agents",
+    "connectors",
+    "indicators",
+    "ledger",
+    "market",
+    "replay",
+    "series",
+    "reports",
+    "streams",
+}
 UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky pandas plotly.graph_objs prometheus_client

@@ -13,10 +13,10 @@ from quorum.archive.backfill import exchange_history
 from quorum.connectors.feeds.ccxt_exchange import TRAITS
 from quorum.schemas.base import NS_PER_MS
 from quorum.storage.book.definitions import definitions_in
+from tests.support.archive.backfill.exchanges import Market, serving
+from tests.support.archive.backfill.fetching import DAY_MS, START_MS, candles, listing, unthrottled
+from tests.support.archive.importers.files import rows
 from tests.support.cli.commands import CommandResult, quorum, refusal
-from tests.support.connectors.backfill.exchanges import Market, serving
-from tests.support.connectors.backfill.fetching import DAY_MS, START_MS, candles, listing, unthrottled
-from tests.support.connectors.importers.files import rows
 
 DAY = ("--since", "2024-01-15", "--until", "2024-01-16")
 Served = tuple[Market, Path]
@@ -31,7 +31,7 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
         monkeypatch.setattr(
             exchange_history, "connect", lambda name: unthrottled(name, urls) if name == "binance" else connect(name)
         )
-        monkeypatch.setattr("tests.support.connectors.backfill.fetching.connect", connect)
+        monkeypatch.setattr("tests.support.archive.backfill.fetching.connect", connect)
         yield market, tmp_path / "archive"
 
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from quorum.connectors.external_data import utc
+from tests.support.archive.importers.files import bar_lines, contents, rows, text_file
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates
-from tests.support.connectors.importers.files import bar_lines, contents, rows, text_file
 
 OHLC = "open,high,low,close"
 PANEL = (

@@ -16,7 +16,7 @@ from typer.testing import CliRunner, Result
 from quorum.archive.importers.report import Report
 from quorum.cli.main import app
 from quorum.schemas.errors import ArchiveError, QuorumError
-from tests.support.connectors.importers.files import bar_lines, contents, rows, text_file
+from tests.support.archive.importers.files import bar_lines, contents, rows, text_file
 
 LATER = 1_500_000_600
 LENIENT = "--max-lost-pct", "100"

@@ -12,7 +12,7 @@ import yaml
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.book.files import load_book
-from quorum.streams.supervisor.hosting.process import keys_of
+from quorum.streams.hosting.process import keys_of
 from tests.support.cli.commands import quorum, refusal
 from tests.support.pinned import pinned
 

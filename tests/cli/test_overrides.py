@@ -122,7 +122,7 @@ def test_each_applied_book_is_sent_or_named(
     command = Mock(side_effect=[first, *[Outcome(seq=1, taken_seq=1)] * 2])
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     monkeypatch.setattr("quorum.cli.live.books.changes_of", lambda _log, _registry, books: books)
-    monkeypatch.setattr("quorum.streams.supervisor.hosting.recovery.lost_books", Mock(return_value=[]))
+    monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
     for name in (
         "cli.live.books.log_of",
         "cli.live_connection.log_of",

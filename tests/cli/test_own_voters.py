@@ -89,19 +89,19 @@ def test_the_book_of_a_run_cannot_name_a_file_next_to_it() -> None:
 @pytest.mark.parametrize("command", ["live", "ops worker gateway", "books apply", "books apply --dry-run"])
 @pytest.mark.slow
 def test_commands_that_run_a_book_allow_its_files_without_keys(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    import_module("quorum.streams.supervisor.worker_process")  # first, so that no module imports a mock and keeps it
+    import_module("quorum.streams.hosting.worker_process")  # first, so that no module imports a mock and keeps it
     import_module("quorum.streams.ops.changes")
     for name in (
         "cli.live_connection.cluster",
         "streams.transports.kafka.admin.create_topics",
         "streams.transports.kafka.topic_check.refuse_first_start",
-        "streams.transports.kafka_log.KafkaLog.admit",
+        "streams.kafka_log.KafkaLog.admit",
         "streams.supervisor.monitoring.logs.configure",
     ):
         monkeypatch.setattr(f"quorum.{name}", Mock())
     monkeypatch.setattr("quorum.streams.ops.changes.Start.requests", Mock(return_value=[]))
     monkeypatch.setattr("quorum.streams.workers.sequencer.registry.Registry.load", Mock())
-    monkeypatch.setattr("quorum.streams.supervisor.hosting.recovery.lost_books", Mock(return_value=[]))
+    monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
     monkeypatch.setattr("quorum.cli.live.books.changes_of", Mock(return_value=[]))
     monkeypatch.setattr(
         "quorum.streams.supervisor.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now"))

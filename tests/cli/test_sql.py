@@ -18,9 +18,9 @@ from quorum.archive.processed.build import build
 from quorum.archive.sql import database
 from quorum.archive.sql.named_queries import QUERIES
 from quorum.connectors.store.opening import open_store
+from tests.support.archive.processed.lakes import write_lake
+from tests.support.archive.processed.tables import EVENTS, contents
 from tests.support.cli.commands import SESSION, quorum, refusal
-from tests.support.connectors.processed.lakes import write_lake
-from tests.support.connectors.processed.tables import EVENTS, contents
 from tests.support.s3 import on_servers
 from tests.support.tiers import sized
 

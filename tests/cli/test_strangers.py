@@ -28,8 +28,8 @@ from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.replay import _table_difference
 from quorum.replay.provenance import this_provenance
 from quorum.schemas.errors import ArchiveError, StoreError
+from tests.support.archive.lake.lakes import START_NS, fill, segments, small_lake
 from tests.support.cli.commands import EXAMPLES, SESSION, quorum, refusal
-from tests.support.connectors.lake.lakes import START_NS, fill, segments, small_lake
 
 FREE = 1 << 20
 ZEROS = bytes(64 * FREE)

@@ -26,9 +26,9 @@ from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.rundir import RunDir
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import Simulation
+from tests.support.archive.backfill.fetching import unthrottled
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.tickers import NEW, sources
-from tests.support.connectors.backfill.fetching import unthrottled
 from tests.support.connectors.models.scripted_model import Scripted, scripted
 from tests.support.connectors.sources.services import KEYS, Article, Report, Services
 from tests.support.embedded.paper import await_entries, paper

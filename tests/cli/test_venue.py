@@ -22,9 +22,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, QuorumError, SecretError, VenueError
 from quorum.schemas.venue import Access
-from quorum.streams.supervisor.hosting.embedded import capped_by_file
+from quorum.streams.hosting.embedded import capped_by_file
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.executor.account_checks import check_holdings, disagreement
 from quorum.streams.workers.executor.live_executor import require_safe
 from quorum.streams.workers.sequencer.registry import Registry

@@ -34,8 +34,8 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.storage.cassette import CassetteWriter
 from quorum.storage.rundir import RunDir
+from tests.support.archive.processed.lakes import write_lake
 from tests.support.cli.commands import SESSION, quorum, refusal
-from tests.support.connectors.processed.lakes import write_lake
 from tests.support.replay.fake_run import START, FakeRun, book_of
 
 UNFIT = "The answer does not fit the form: it is not JSON."

@@ -13,8 +13,8 @@ import pytest
 from quorum import indicators as ta
 from quorum.market.frame import Floats
 from quorum.strategies.indicator_columns import IndicatorColumns
-from tests.support.agents.indicators.charts import random_chart
 from tests.support.crosscheck.peers import MISSING_PEER
+from tests.support.indicators.charts import random_chart
 
 talib = pytest.importorskip("talib", reason=MISSING_PEER)
 

@@ -15,9 +15,9 @@ from quorum.connectors.feeds.settings import load_feeds
 from quorum.connectors.keys import DEFAULT_VARIABLES, MODEL_SERVICES
 from quorum.runtime.bundled import FOLDERS
 from quorum.storage.book.files import load_book
+from quorum.streams.hosting.worker_process import ROLES
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.supervisor.monitoring.pages import NAMES_ENV
-from quorum.streams.supervisor.worker_process import ROLES
 from tests.support.architecture.tree import linked
 from tests.support.compose import resolved_services
 from tests.support.infra.commands import parse, worker_roles

@@ -31,10 +31,10 @@ from quorum.api.app import UPLOAD
 from quorum.api.reference.openapi import document
 from quorum.api.security.credentials import READ_ONLY, SCOPES, Scope
 from quorum.api.security.guard import PROOF
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.agents.builders import BTC
 from tests.support.api.fixtures import run  # noqa: F401 - a fixture
 from tests.support.api.serving import Server

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from quorum.schemas.events.decisions import PositionWanted
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.api.targets import BOOK, COIN, URL
 from tests.support.integration.served import serving_live
 

@@ -42,10 +42,10 @@ from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import DEAD_LETTERS, TOPIC_OF, TOPICS, TOPICS_OF
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.transports.raw_records import MAX_PAYLOAD_BYTES
 from quorum.streams.workers.sequencer.intake import TIMELESS
 from tests.support.integration.session import Session, write_live_book

@@ -13,9 +13,9 @@ from playwright.sync_api import Locator, Page, expect
 from quorum.api.security.credentials import READ_ONLY
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events import control
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.agents.builders import make_book
 from tests.support.agents.lessons import LEARN
 from tests.support.api.serving import Server, serving

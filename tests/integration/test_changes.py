@@ -21,12 +21,12 @@ from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.topics import ORDERS
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.releases import other_release
 from tests.support.integration.session import ROOT, Session, sample_events, write_live_book
 from tests.support.patience import PATIENCE_S

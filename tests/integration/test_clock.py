@@ -17,10 +17,10 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.reading import newest_progress, read_back
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import unpack
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer

@@ -23,11 +23,11 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, Side
 from quorum.schemas.topics import ORDERS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.agents.builders import BTC, bar, make_book
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.integration.control import entries

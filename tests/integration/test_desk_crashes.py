@@ -16,7 +16,7 @@ from faust.transport.consumer import Consumer
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.hosting.agent_parts import DeskPart
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk import agent as application
 from tests.support.patience import PATIENCE_S, is_reached
@@ -27,7 +27,7 @@ ROOT = Path(__file__).parents[2]
 STUCK = """
 import json, sys, threading, time
 import faust
-from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.hosting.agent_parts import DeskPart
 from quorum.streams.workers.desk import agent as application
 from quorum.streams.transports.kafka.faust import running as fausthost
 from quorum.streams.transports.kafka.settings import Kafka

@@ -17,11 +17,11 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import BOOKS, CONTROL, DEAD_LETTERS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPICS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.command_signing import public_key
 from quorum.streams.transports.kafka import reading
 from quorum.streams.transports.kafka.reading import newest_position, read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer import inputs
 from quorum.streams.workers.sequencer.writer import Journal

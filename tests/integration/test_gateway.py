@@ -39,9 +39,9 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.gateway.gateway import Gateway
 from tests.support.agents.answers import as_logged
 from tests.support.agents.builders import BTC
+from tests.support.connectors.documents.libraries import PLAYBOOK, reading_book, word_counts
 from tests.support.connectors.models.asking import question as model_question
 from tests.support.connectors.models.own import BUY, book_with
-from tests.support.documents.libraries import PLAYBOOK, reading_book, word_counts
 from tests.support.integration.feeding import published
 from tests.support.integration.gateway import lag, running, verdicts, wait_for_verdicts
 from tests.support.patience import PATIENCE_S, wait_for

@@ -26,7 +26,7 @@ from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.lake.restore import record_of, restore
 from quorum.streams.workers.sequencer.writer import transactional_id
-from tests.support.connectors.lake.lakes import fill, frame, segments, tick
+from tests.support.archive.lake.lakes import fill, frame, segments, tick
 from tests.support.integration.commits import wait_for_commits
 from tests.support.patience import PATIENCE_S
 

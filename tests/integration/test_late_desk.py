@@ -12,10 +12,10 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFilled, OrderRequested
 from quorum.schemas.topics import ORDERS, PAPER_FILLS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly

@@ -17,9 +17,9 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.book.files import load_book, trust_books
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.connectors.models.own import BUY
 from tests.support.integration.feeding import published
 from tests.support.integration.session import Session, sample_events, write_live_book, wrongly_answered

@@ -19,9 +19,9 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import Session
 from tests.support.integration.venues import JOURNAL_TIME

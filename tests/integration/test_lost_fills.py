@@ -24,6 +24,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.topics import FILLS, JOURNAL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.transports.kafka.reading import (
     Reader,
@@ -37,7 +38,6 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import is_already_journaled
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.executor.account_checks import reconciliation
 from quorum.streams.workers.executor.signatures import Signer
 from quorum.streams.workers.executor.topics import FencedLog, history

@@ -19,12 +19,12 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.ops.status import status_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.cli.commands import quorum

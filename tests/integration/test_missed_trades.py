@@ -20,10 +20,10 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.embedded.executor import DriverLog
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.executor.driver import Driver, Log
 from quorum.streams.workers.executor.topics import FencedLog
 from quorum.testkit.venue.direct import DirectVenue

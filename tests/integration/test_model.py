@@ -13,11 +13,11 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import BarClosed
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.session import Session
 from tests.support.strategies.models import BTC, write_model
 

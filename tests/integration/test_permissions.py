@@ -33,6 +33,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Role
 from quorum.schemas.wire import key_of
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.book_view import BookView
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.access_errors import missing_rights
@@ -54,7 +55,6 @@ from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.topic_check import check_topics
 from quorum.streams.transports.kafka.transactions import open_transactions
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.testkit.venue.server import serve
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.connectors.receivers import HttpReceiver, running

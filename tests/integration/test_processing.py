@@ -21,13 +21,13 @@ from quorum.archive.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.supervisor.agent_parts import ProcessingPart
+from quorum.streams.hosting.agent_parts import ProcessingPart
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.comprehend import KafkaSpending, comprehend_windows
 from quorum.streams.workers.feeds.windows import Windows
 from quorum.streams.workers.feeds.workers import ProcessedRole
-from tests.support.connectors.processed.trades import AT, Trade, table, trade
+from tests.support.archive.processed.trades import AT, Trade, table, trade
 from tests.support.integration.feeding import published
 from tests.support.integration.session import Session
 from tests.support.patience import PATIENCE_S, wait_for

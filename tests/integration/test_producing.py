@@ -14,10 +14,10 @@ from confluent_kafka import Message, Producer
 from quorum.schemas.codec import decode, decode_own
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, PARTITIONS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.streams.transports.kafka.wire import unpack
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.integration.commits import wait_for_commits

@@ -46,11 +46,11 @@ from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from quorum.storage.rundir import RunDir
 from quorum.storage.time_span import parse_span
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.integration.faults import Tail
 from tests.support.integration.session import Session, archived_events

@@ -15,10 +15,10 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookPaused, BookResumed, Command, KillSwitchPulled
 from quorum.schemas.topics import CONTROL
+from quorum.streams.kafka_log import KafkaLog, KafkaTail
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog, KafkaTail
 from quorum.streams.workers.executor.worker import Halts
 from quorum.streams.workers.sequencer.inputs import Inputs
 from quorum.streams.workers.sequencer.intake import Intake

@@ -43,7 +43,7 @@ from quorum.streams.workers.lake.restore import restore
 from quorum.streams.workers.lake.segments import check_history
 from quorum.streams.workers.paper.account import Offsets, PaperBook
 from quorum.streams.workers.sequencer.entries import Entries
-from tests.support.connectors.lake.lakes import START_NS, fill, kafka_record, pause, segments
+from tests.support.archive.lake.lakes import START_NS, fill, kafka_record, pause, segments
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
 from tests.support.integration.session import write_live_book
 from tests.support.patience import wait_for

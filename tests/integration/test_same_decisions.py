@@ -24,6 +24,7 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.embedded.gateway import Gateway
 from quorum.streams.transports.embedded.log import EmbeddedLog
@@ -32,7 +33,6 @@ from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.worker import DeskPartition
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.entries import Entries

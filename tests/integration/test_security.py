@@ -19,7 +19,7 @@ from msgspec import structs
 from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.supervisor.agent_parts import DeskPart
+from quorum.streams.hosting.agent_parts import DeskPart
 from quorum.streams.transports.kafka import cluster
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of

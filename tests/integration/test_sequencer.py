@@ -18,11 +18,11 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.reading import read_back, read_events
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import make_book

@@ -23,8 +23,8 @@ from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.wire import key_of
 from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.cli.commands import quorum
 from tests.support.integration.lakes import archiving, behind
 from tests.support.integration.session import Session, sample_events, write_live_book

@@ -21,8 +21,8 @@ from quorum.connectors.environment import without_keys
 from quorum.connectors.store.opening import open_store
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import PAPER_FILLS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.compose import resolved_services
 from tests.support.connectors.models.servers import VOTE, ChatWire, MessagesWire, made, serving

@@ -20,13 +20,13 @@ from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError, KafkaError, StoreError
 from quorum.schemas.events.control import BookRetirementRequested
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS
+from quorum.streams.hosting.recovery import starts_of
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start, change_request
 from quorum.streams.ops.command_signing import public_key, signed
-from quorum.streams.supervisor.hosting.recovery import starts_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.lake.backlog import backlogs
 from quorum.streams.workers.lake.restore import restore
@@ -216,7 +216,7 @@ def test_a_book_that_only_the_lake_knows_is_restored_before_it_starts(
     for name, value in settings_of(kafka).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("QUORUM_KAFKA_REPLICAS", "1")  # or a notice about the single broker comes first
-    monkeypatch.setattr("quorum.streams.supervisor.hosting.service.Service.run", lambda *_, **__: None)
+    monkeypatch.setattr("quorum.streams.hosting.service.Service.run", lambda *_, **__: None)
     monkeypatch.setattr("quorum.streams.supervisor.restart_loop.tune_interpreter", lambda: None)
     Scene(kafka, tmp_path).archive(JOURNAL)
     delete_topics(kafka, [BOOKS, JOURNAL, PROGRESS])

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from quorum.replay.audit.run import audit
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly

@@ -19,13 +19,13 @@ from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.admin import delete_topics
 from quorum.streams.transports.kafka.lag import JournalLag, bounds_of
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.cli.commands import quorum
 from tests.support.integration.threads import BOOK, PARTITION, decide, deciding, sequencing
 from tests.support.patience import PATIENCE_S, wait_for

@@ -20,12 +20,12 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import present_state
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.ops.export import export
 from quorum.streams.rehearsal.run import rehearse
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import ARCHIVE, Session, sample_events, settings_of
 

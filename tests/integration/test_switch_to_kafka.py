@@ -9,9 +9,9 @@ import pytest
 
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.integration.session import Session

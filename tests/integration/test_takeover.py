@@ -15,9 +15,9 @@ import pytest
 from deploy.kafka.broker import free_port
 from quorum.replay.audit.run import audit
 from quorum.runtime.crashes import CRASHED
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.session import Session, sample_events, write_live_book, wrongly_answered
 from tests.support.patience import PATIENCE_S
 

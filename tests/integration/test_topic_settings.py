@@ -21,6 +21,7 @@ from quorum.schemas.codec import MAX_RECORD_BYTES
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS, TOPICS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.cluster import Cluster
@@ -29,7 +30,6 @@ from quorum.streams.transports.kafka.settings import MIN_MESSAGE_BYTES, Kafka, p
 from quorum.streams.transports.kafka.topic_check import SettingsWatch, check_topics, refuse_first_start
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.transports.kafka.wire import Position, frame_headers
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.snapshots import Snapshots, restore
 from tests.support.cli.commands import quorum
 from tests.support.connectors.receivers import HttpReceiver, running

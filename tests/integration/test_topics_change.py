@@ -24,6 +24,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.topics import CONTROL, PAPER_FILLS, TOPIC_OF
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.ops.status import BookStatus, status_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
@@ -32,7 +33,6 @@ from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.connectors.receivers import HttpReceiver, running
 from tests.support.integration.feeding import published
 from tests.support.integration.session import Session

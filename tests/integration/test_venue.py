@@ -40,8 +40,8 @@ from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.server import serve
+from tests.support.agents.executor.invariants import check_placements
 from tests.support.connectors.venues.rig import PRICE, SPOT
-from tests.support.executor.invariants import check_placements
 from tests.support.integration.venue_book import BOOK, PROMPT
 from tests.support.integration.venues import VenueSession, as_desk, trading
 from tests.support.patience import PATIENCE_S, wait_for

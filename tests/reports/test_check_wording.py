@@ -12,7 +12,7 @@ from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.reports.explain.checks import describe_check, describe_rejection
 from quorum.reports.explain.reasons import because
 from quorum.schemas.events.decisions import Checked, TradeRejected
-from tests.support.core.runs import event
+from tests.support.agents.backtested.runs import event
 
 LOGGED = """
 breaker | daily_loss | | | the daily loss breaker is open

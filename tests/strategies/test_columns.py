@@ -22,9 +22,9 @@ from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.book.files import load_book
 from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.loading import code_of
+from tests.support.agents.backtested.runs import Replayed, at, daily_book, days, event, quote, replayed
 from tests.support.agents.scene import all_of
 from tests.support.cli.commands import EXAMPLES, quorum
-from tests.support.core.runs import Replayed, at, daily_book, days, event, quote, replayed
 from tests.support.replay.market import engine_of
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.simulation.hostile import frame_of

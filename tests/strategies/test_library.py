@@ -24,7 +24,7 @@ from quorum.strategies.host.loading import load_file, rule_in
 from quorum.strategies.host.playback import Playback
 from quorum.strategies.library import library
 from tests.support.agents.builders import BTC, bar
-from tests.support.agents.indicators.charts import chart
+from tests.support.indicators.charts import chart
 from tests.support.replay.market import IDS, Market, engine_of
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.rules import rule_book

@@ -29,7 +29,7 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.feeds.windows import Mark
 from quorum.streams.workers.feeds.workers import PartitionState, WindowHandler
-from tests.support.connectors.processed.trades import AT, trade
+from tests.support.archive.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, tick
 
 PLACE = TP(JOURNAL, 0)

@@ -39,7 +39,7 @@ MIXED_FILES = {
 LONGEST_FILES = {
     TESTS / name
     for name in (
-        "embedded/test_paper.py",
+        "streams/transports/embedded/test_paper.py",
         "integration/test_api_attacks.py",
         "integration/test_control.py",
         "integration/test_failover.py",

@@ -14,11 +14,11 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer

@@ -35,6 +35,7 @@ from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.log import FileLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
@@ -44,7 +45,6 @@ from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import places_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk import bookhost, worker
 from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.desk.bookhost import BookHost
@@ -57,7 +57,7 @@ from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.writer import Journal, transactional_id
 from quorum.streams.workers.strategy.agent import StrategyAgent
-from tests.support.executor.world import ACCOUNT
+from tests.support.agents.executor.world import ACCOUNT
 from tests.support.system import threads
 from tests.support.system.kafka.broker import Broker, Partition, Transaction
 from tests.support.system.kernel import Kernel

@@ -25,7 +25,7 @@ from quorum.streams.transports.raw_records import Record
 from quorum.streams.workers.sequencer.intake import PUBLIC, Intake
 
 if TYPE_CHECKING:
-    from quorum.streams.transports.event_log import EventLog, Publisher
+    from quorum.streams.event_log import EventLog, Publisher
 
 
 @asynccontextmanager

@@ -22,8 +22,8 @@ from quorum.schemas.events.targets import Target, TargetsStated, Unit
 from quorum.schemas.fields import Count, Percentage, Time
 
 if TYPE_CHECKING:
+    from quorum.streams.event_log import EventLog
     from quorum.streams.ops.live_timelines import Follower
-    from quorum.streams.transports.event_log import EventLog
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["targets"])
 

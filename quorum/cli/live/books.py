@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
     from quorum.schemas.events.control import Command
+    from quorum.streams.event_log import EventLog
     from quorum.streams.ops.changes import Start
-    from quorum.streams.transports.event_log import EventLog
     from quorum.streams.workers.sequencer.registry import Registry
 
 FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to start or change.")
@@ -61,10 +61,10 @@ def apply(
     """
     from quorum.cli.live.book_files import load_live_book
     from quorum.storage.book.files import trust_books
+    from quorum.streams.hosting.book_conflicts import remember_kafka
+    from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.ops.change_preview import changed_limits
     from quorum.streams.ops.changes import change_request
-    from quorum.streams.supervisor.hosting.book_conflicts import remember_kafka
-    from quorum.streams.supervisor.hosting.recovery import lost_books, starts_of
     from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, loaded_registry
 
     if dry_run:
@@ -228,7 +228,7 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
     """
     from quorum.agents.policy.setting_changes import retirement_refusal
     from quorum.agents.running import outstanding_in
-    from quorum.streams.supervisor.hosting.book_conflicts import release_accounts
+    from quorum.streams.hosting.book_conflicts import release_accounts
 
     desk = running_desk(book)
     if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
@@ -254,8 +254,8 @@ def rename(
     import msgspec
 
     from quorum.schemas.book.parse import parse_book
+    from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.changes import change_request
-    from quorum.streams.supervisor.hosting.book_conflicts import remember_kafka
     from quorum.streams.transports.embedded.log import EmbeddedLog
     from quorum.streams.workers.sequencer.registry import loaded_registry
 
@@ -287,8 +287,8 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     sent. Raises BookError if a book cannot be applied.
     """
     from quorum.reports.state import MONEY_WORDS, kind_of_money
+    from quorum.streams.hosting.book_conflicts import check_admissible
     from quorum.streams.ops.change_preview import effects
-    from quorum.streams.supervisor.hosting.book_conflicts import check_admissible
     from quorum.streams.transports.embedded.log import EmbeddedLog
 
     check_admissible(event_log, registry, books)

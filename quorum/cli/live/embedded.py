@@ -17,8 +17,8 @@ from quorum.schemas.errors import QuorumError
 if TYPE_CHECKING:
     from quorum.schemas.book.account import Account
     from quorum.schemas.book.book import Book
+    from quorum.streams.hosting.process import Process
     from quorum.streams.ops.changes import Start
-    from quorum.streams.supervisor.hosting.process import Process
     from quorum.streams.transports.embedded.log import EmbeddedLog
 
 STOPPED = "its positions stay open, and the same command continues it"
@@ -50,8 +50,8 @@ def run_embedded(book: Book, options: EmbeddedOptions, priced_like: Mapping[str,
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.cli.live.paper_dashboard import Terminal
     from quorum.storage.book.files import trust_books
+    from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.ops.status_board import StatusBoard
-    from quorum.streams.supervisor.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.supervisor.restart_loop import tune_interpreter
 
     tune_interpreter()
@@ -96,8 +96,8 @@ def require_extra() -> None:
 def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object]) -> Start:
     """Show and return the settings to start with, and add their feeds. Only a new book can fail for its file."""
     from quorum.strategies.runtime import check_live_code
+    from quorum.streams.hosting.process import keys_of
     from quorum.streams.ops.changes import Start, start_of
-    from quorum.streams.supervisor.hosting.process import keys_of
 
     running = next(iter(process.registry.books), None)
     try:

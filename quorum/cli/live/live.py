@@ -33,8 +33,8 @@ from quorum.cli.venue.options import CannotWithdraw, Confirm
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
+    from quorum.streams.hosting.service import Service
     from quorum.streams.ops import changes
-    from quorum.streams.supervisor.hosting.service import Service
 
 Books = Annotated[
     list[Path], typer.Argument(help="Book to start, continue or change; on Kafka, any number.", metavar="BOOK.yaml...")
@@ -127,10 +127,10 @@ def live(
         return
 
     from quorum.cli.live.optional_parts import add_feeds, add_page
-    from quorum.streams.supervisor.hosting.process import keys_of
-    from quorum.streams.supervisor.hosting.service import Service
+    from quorum.streams.hosting.process import keys_of
+    from quorum.streams.hosting.service import Service
+    from quorum.streams.hosting.worker_process import ROLES
     from quorum.streams.supervisor.restart_loop import tune_interpreter
-    from quorum.streams.supervisor.worker_process import ROLES
 
     tune_interpreter()
     service = Service(name, "live", metrics_port, metrics_host, keys_of(files))
@@ -168,7 +168,7 @@ def _check_options(ctx: typer.Context) -> None:
 
 def _add_executors(service: Service, starts: Sequence[changes.Start], options: AccountOptions) -> None:
     """Add the executor of each real account, once the user has confirmed it. Raises QuorumError."""
-    from quorum.streams.supervisor.hosting.embedded import capped_by_file
+    from quorum.streams.hosting.embedded import capped_by_file
 
     for start in starts:
         for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
@@ -184,8 +184,8 @@ def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> N
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from quorum.cli.live.books import confirm_changes, edits_of
     from quorum.storage.book.files import trust_books
+    from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.command_signing import signed
-    from quorum.streams.supervisor.hosting.book_conflicts import remember_kafka
 
     event_log, registry = service.event_log, service.registry
     running = {book.name for book in registry.books}

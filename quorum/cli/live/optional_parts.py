@@ -12,7 +12,7 @@ from quorum.cli.serve import announce
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
-from quorum.streams.supervisor.hosting.process import Process
+from quorum.streams.hosting.process import Process
 from quorum.streams.supervisor.monitoring.pages import LOCAL
 
 if TYPE_CHECKING:

@@ -72,7 +72,7 @@ def _simulated(book: Book) -> Book:
 
     from quorum.schemas.book.parse import parse_book
     from quorum.schemas.errors import BookError
-    from quorum.streams.supervisor.hosting.book_conflicts import is_taken_by_live_book
+    from quorum.streams.hosting.book_conflicts import is_taken_by_live_book
 
     if not (book.accounts or is_taken_by_live_book(book.name)):
         return book

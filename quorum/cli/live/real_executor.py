@@ -30,7 +30,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     """Run the executor of one account until a signal stops it."""
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import signing_secret
-    from quorum.streams.supervisor.hosting.service import Service
+    from quorum.streams.hosting.service import Service
     from quorum.streams.transports.kafka.access_errors import await_rights
     from quorum.streams.transports.kafka.admin import create_topics
     from quorum.streams.workers.executor.live_executor import await_venue, require_safe

@@ -18,7 +18,7 @@ from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
-    from quorum.streams.supervisor.hosting.service import Service
+    from quorum.streams.hosting.service import Service
 
 _OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw")
 _ONLY_FOR = {
@@ -94,7 +94,7 @@ def worker(
       quorum ops worker feed binance --feeds feeds.yaml
     """
     from quorum.storage.book.files import inspect_book, load_book
-    from quorum.streams.supervisor.hosting.service import Service, feed_service
+    from quorum.streams.hosting.service import Service, feed_service
 
     check_options(ctx)
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
@@ -131,8 +131,8 @@ def _is_book(subject: str) -> bool:
 
 
 def _run(service: Service, role: str, start: Start, processes: int | None) -> None:
+    from quorum.streams.hosting.worker_process import ROLES
     from quorum.streams.supervisor.restart_loop import tune_interpreter
-    from quorum.streams.supervisor.worker_process import ROLES
 
     tune_interpreter()
     service.run([each for each in ROLES if each == role], start, processes=processes)

@@ -19,7 +19,7 @@ from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
-    from quorum.streams.transports.event_log import EventLog
+    from quorum.streams.event_log import EventLog
     from quorum.streams.workers.executor.driver import Log
 
 

@@ -32,7 +32,9 @@ from quorum.schemas.errors import QuorumError
 from quorum.storage.cassette import SUFFIX
 
 STDERR = 2
-_PACKAGES = "schemas agents strategies connectors archive storage replay reports".split()
+_PACKAGES = (
+    "schemas market ledger series indicators agents strategies connectors archive storage replay reports".split()
+)
 _PACKAGES += ["research/experiments", "research/screening"]
 
 

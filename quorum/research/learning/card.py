@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 
-from quorum import agents, connectors, schemas
+from quorum import connectors
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.untrusted_paths import file_sha256
-from quorum.replay.code_version import Software, software_of
+from quorum.replay.code_version import PURE_PACKAGES, Software, software_of
 from quorum.research import learning
 from quorum.schemas.errors import ArchiveError
 
@@ -45,7 +45,7 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
 
 def training_software() -> Software:
     """Return the release, and the digest of the modules that build examples, train and serve."""
-    return software_of(agents, schemas, connectors, learning)
+    return software_of(*PURE_PACKAGES, connectors, learning)
 
 
 def write_card(folder: Path, card: Card) -> None:

@@ -27,7 +27,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 

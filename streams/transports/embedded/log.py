@@ -30,6 +30,7 @@ from quorum.schemas.topics import (
     topic_for,
 )
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.event_log import E, EventLog
 from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower, OrderTopic
 from quorum.streams.ops.overview import NEWEST, Watcher
@@ -37,7 +38,6 @@ from quorum.streams.transports.embedded.cache import CACHE, Cache
 from quorum.streams.transports.embedded.inbox import Inbox
 from quorum.streams.transports.embedded.parts import record_of
 from quorum.streams.transports.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
-from quorum.streams.transports.event_log import E, EventLog
 from quorum.streams.transports.raw_records import Record, read_head
 from quorum.streams.workers.sequencer.intake import ADDRESSED, PUBLIC
 

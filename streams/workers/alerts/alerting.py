@@ -24,8 +24,8 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
+from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.restart_loop import Part, Threads, Turns
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
 from quorum.streams.workers.alerts.delivery import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.workers.alerts.events import report

@@ -17,11 +17,11 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.commands import COMMANDS
 from quorum.schemas.errors import QuorumError
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import trade_of
 from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.commands import POLL_S, command
 from quorum.streams.ops.status import status_of
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.sequencer.registry import Registry
 
 MENU = {

@@ -19,8 +19,8 @@ from quorum.connectors.alerts.transports import DeliveryError
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
+from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.restart_loop import Part, Turns
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.alerts.chat_commands import MENU, ChatCommands, Reply
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 from quorum.streams.workers.sequencer.registry import Registry

@@ -17,7 +17,7 @@ from quorum.schemas.events.decisions import TradeApproved, TradeProposed
 from quorum.schemas.events.execution import EXTERNAL, OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.schemas.topics import FILLS, PAPER_FILLS, TOPIC_OF
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.workers.alerts.outbox import notice_of
 
 TOLD = (None, "fee", "dust")

@@ -16,9 +16,9 @@ from quorum.reports.projection import Mark
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.overview import PORTFOLIO
 from quorum.streams.ops.status import BookStatus, status_of
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 from quorum.streams.workers.sequencer.registry import Registry
 

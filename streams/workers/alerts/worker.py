@@ -19,6 +19,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.notices import NoticeQueued, Severity
 from quorum.schemas.topics import BOOKS, JOURNAL, ORDERS, TOPICS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka import topic_check
 from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch, about_blocked
@@ -33,7 +34,6 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import explained
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.transports.kafka.wire import Place, places_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.alerts.alerting import (
     FIRST_SCAN_NS,
     MARKS_NS,

@@ -24,7 +24,7 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAd
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import PROGRESS
 from quorum.schemas.venue import Access, Market
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.workers.executor.driver import compare
 from quorum.streams.workers.sequencer.registry import Registry
 

@@ -38,12 +38,12 @@ from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.venue import Market
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import SILENT_NS
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import Gauge
 from quorum.streams.supervisor.restart_loop import Part, Probe, Threads, Turns, restart_on_failure
 from quorum.streams.supervisor.shutdown import end_process
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.executor.account_checks import check_access, check_instrument, disagreement
 from quorum.streams.workers.executor.driver import IDLE_S, Driver, Log, Standby
 from quorum.streams.workers.sequencer.clock import SteadyClock

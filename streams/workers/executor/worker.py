@@ -12,12 +12,12 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.errors import RecreatedError, ReplacedError
 from quorum.schemas.events.control import Command
 from quorum.schemas.topics import CONTROL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.admin import deployment
 from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, offset_at, read_back
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.executor.live_executor import Executing, halt_of
 from quorum.streams.workers.executor.topics import FencedLog, newest_report
 from quorum.streams.workers.sequencer.clock import SteadyClock

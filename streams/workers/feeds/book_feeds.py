@@ -25,12 +25,12 @@ from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, PROGRESS
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.ops.warmup import WarmUp
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Part, Threads, Turns, supervise
 from quorum.streams.supervisor.shutdown import END_S
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.feeds.feed_host import FeedAlert, FeedHost, newest_events
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.streams.workers.feeds.split_evidence import SplitEvidence

@@ -20,10 +20,10 @@ from quorum.schemas.errors import FeedError, LogError, RefusedError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.notices import Severity
+from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
 from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
-from quorum.streams.transports.event_log import EventLog
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 POLL_S = 0.2

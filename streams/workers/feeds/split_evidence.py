@@ -17,7 +17,7 @@ from quorum.schemas.errors import LogError
 from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed
 from quorum.schemas.topics import CONTROL, EXECUTORS, PROGRESS
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
 
 CONFIRMED_NS = 15 * NS_PER_S
 """Age from which a count without a reported problem agrees. An executor counts again before it reports a difference."""

@@ -24,12 +24,12 @@ from quorum.schemas.errors import BookError, RefusedError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.transports.raw_records import Record, refusal
 from quorum.streams.workers.gateway.answering import Answering
 from quorum.streams.workers.gateway.budgets import ModelClients

@@ -11,7 +11,7 @@ from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVett
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.storage.point_in_time import Known
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.workers.gateway.budgets import ModelClients
 
 

@@ -22,13 +22,13 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import await_commits, newest_position, read_back, read_events
 from quorum.streams.transports.kafka.records import JournalRecord, position_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, Position
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.lake.restore import CREATE_TIME
 from quorum.streams.workers.lake.writer import MIN_GAP, Writer
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, uses_executor

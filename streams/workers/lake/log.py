@@ -31,9 +31,9 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, FileLog
+from quorum.streams.event_log import BookLog
 from quorum.streams.ops.input_check import as_sent
 from quorum.streams.transports.embedded import parts
-from quorum.streams.transports.event_log import BookLog
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, Place, Position, read_frame
 from quorum.streams.transports.raw_records import Record

@@ -32,8 +32,8 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import BOOKS, EVENT_TYPES, JOURNAL
 from quorum.storage.log import SUMS, FileLog
 from quorum.storage.rundir import BOOK, LOG, RunDir
+from quorum.streams.event_log import BookLog
 from quorum.streams.ops.export import Exported, copy_log, export
-from quorum.streams.transports.event_log import BookLog
 from quorum.streams.transports.raw_records import Record
 from quorum.streams.workers.lake.log import LakeLog, open_lake
 

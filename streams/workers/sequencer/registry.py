@@ -18,8 +18,8 @@ from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
+from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.restart_loop import Part, Turns
-from quorum.streams.transports.event_log import EventLog
 
 POLL_S = 0.5
 LOST_SETTINGS = (

@@ -23,8 +23,8 @@ from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow

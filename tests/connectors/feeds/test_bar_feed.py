@@ -13,7 +13,7 @@ from quorum.archive.backfill.run import backfill
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S
 from tests.support.agents.builders import make_book
-from tests.support.connectors.backfill.fetching import request_for
+from tests.support.archive.backfill.fetching import request_for
 from tests.support.connectors.feeds.faulty_venue import START_S, FaultyVenue, VirtualTime, price
 
 

@@ -20,7 +20,7 @@ from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed
-from tests.support.connectors.backfill.fetching import request_for
+from tests.support.archive.backfill.fetching import request_for
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 from tests.support.connectors.feeds.texts_told import RecordingSink
 

@@ -12,8 +12,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.broker import Broker, in_new_york, time_on
+from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.world import World
 
 D = Decimal
 pytestmark = pytest.mark.slow

@@ -20,11 +20,11 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.server import Response
+from tests.support.agents.executor.case import buy
+from tests.support.agents.executor.invariants import check_agreement
+from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rig import Rig, account_at
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.case import buy
-from tests.support.executor.invariants import check_agreement
-from tests.support.executor.world import World
 
 spot = pytest.mark.parametrize("rig", ["binance"], indirect=True)
 futures = pytest.mark.parametrize("rig", ["binanceusdm"], indirect=True)

@@ -18,8 +18,8 @@ from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.tws import TYPES, Gateway
+from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rig import FUTURE, STOCK, Rig, engine_of, ib_rig
-from tests.support.executor.world import World
 
 
 @pytest.fixture

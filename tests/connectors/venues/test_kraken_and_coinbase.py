@@ -13,11 +13,11 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.server import Response
+from tests.support.agents.executor.case import buy
+from tests.support.agents.executor.invariants import check_agreement
+from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rig import Rig
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.case import buy
-from tests.support.executor.invariants import check_agreement
-from tests.support.executor.world import World
 
 both = pytest.mark.parametrize("name", ["kraken", "coinbase"])
 

@@ -23,9 +23,9 @@ from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.metatrader import FUNCTIONS, LOGIN, OFFSET_S
+from tests.support.agents.executor.world import World
 from tests.support.architecture.tree import ROOT
 from tests.support.connectors.venues.rig import CFD, Rig, account_at, metatrader_rig
-from tests.support.executor.world import World
 
 
 @pytest.fixture

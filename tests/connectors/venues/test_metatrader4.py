@@ -16,11 +16,11 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.metatrader import LOGIN, OFFSET_S
 from quorum.testkit.venue.server import ResponseError
+from tests.support.agents.executor.case import buy, close, outwait
+from tests.support.agents.executor.invariants import is_protected, owned
+from tests.support.agents.executor.world import World
 from tests.support.architecture.tree import ROOT
 from tests.support.connectors.venues.rig import CFD, Rig, metatrader_rig
-from tests.support.executor.case import buy, close, outwait
-from tests.support.executor.invariants import is_protected, owned
-from tests.support.executor.world import World
 
 MT4, BRIDGE = (runpy.run_path(str(ROOT / f"examples/metatrader{name}.py")) for name in ("4", "_bridge"))
 

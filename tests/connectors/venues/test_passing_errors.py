@@ -9,10 +9,10 @@ import pytest
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.faults import Call
 from quorum.testkit.venue.server import Response
+from tests.support.agents.executor.case import buy
+from tests.support.agents.executor.invariants import check_agreement, is_protected
+from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.case import buy
-from tests.support.executor.invariants import check_agreement, is_protected
-from tests.support.executor.world import World
 
 HALTS = "TRADING_DISABLED", "PRODUCT_TRADING_HALTED", "NOT_ALLOWED_BY_MARKET_STATE"
 OKX_CODES = "50017", "50023", "50040", "50061", "51022", "51030", "54012"

@@ -12,11 +12,11 @@ import pytest
 
 from quorum.connectors.venues import ccxt_pushes
 from quorum.connectors.venues.credentials import Credentials
+from tests.support.agents.executor.invariants import check_agreement, is_protected
+from tests.support.agents.executor.world import World
 from tests.support.clones import recorded
 from tests.support.connectors.venues.rig import account_at
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.invariants import check_agreement, is_protected
-from tests.support.executor.world import World
 from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow

@@ -24,11 +24,11 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.testkit.venue.dialects import Hyperliquid
 from quorum.testkit.venue.server import Response, ResponseError
+from tests.support.agents.executor.case import buy, close
+from tests.support.agents.executor.invariants import check_agreement, is_protected, owned
+from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rig import Rig, account_at
 from tests.support.connectors.venues.rigs import RIGS
-from tests.support.executor.case import buy, close
-from tests.support.executor.invariants import check_agreement, is_protected, owned
-from tests.support.executor.world import World
 
 TESTNETS = {
     "alpaca": "//paper-api.",

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.events.execution import OrderRequested
-from tests.support.executor.case import Case
+from tests.support.agents.executor.case import Case
 
 
 def resting_stop(case: Case) -> Decimal | None:

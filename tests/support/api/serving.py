@@ -19,9 +19,9 @@ from quorum.api.security.credentials import SCOPES, Credentials, Scope
 from quorum.api.security.guard import PROOF
 from quorum.api.served_books import Sources
 from quorum.api.server import listen, server_of
-from quorum.streams.transports.event_log import EventLog
+from quorum.streams.event_log import EventLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.patience import PATIENCE_S, wait_for
 
 if TYPE_CHECKING:

@@ -28,11 +28,11 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, ORDERS, PROGRESS
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import unpack
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.integration.fault_count import differing, journal_of, records_of, wrong_positions
 from tests.support.integration.fault_kinds import FAULTS, ROLES, disturbed
 from tests.support.integration.session import Session, sample_events, write_live_book

@@ -13,11 +13,11 @@ from confluent_kafka import Message
 from quorum.connectors.feeds.protocol import Feed
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.lag import bounds_of, current_places
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.feeds.feed_host import FeedHost
 from tests.support.patience import PATIENCE_S
 

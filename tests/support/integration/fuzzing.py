@@ -28,10 +28,10 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.testkit.venue.server import serve
 from tests.support.connectors.receivers import HttpReceiver, running
 from tests.support.connectors.venues.rig import PRICE

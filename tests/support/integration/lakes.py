@@ -31,7 +31,7 @@ from quorum.streams.transports.kafka.reading import bounds, read_back
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.workers.lake.archiver import Archiver
 from quorum.streams.workers.lake.restore import record_of
-from tests.support.connectors.lake.reference import records_of
+from tests.support.archive.lake.reference import records_of
 from tests.support.integration.commits import wait_for_commits
 from tests.support.patience import PATIENCE_S, is_reached
 

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from quorum.schemas.book.book import Book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.api.serving import Server, serving
 from tests.support.integration.threads import BOOK, deciding, sequencing
 from tests.support.patience import wait_for

@@ -29,11 +29,11 @@ from quorum.schemas.topics import FILL_TOPICS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from tests.support.patience import PATIENCE_S, is_reached
 from tests.support.pinned import pinned
 

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.publisher import Publisher
 from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.worker import DeskPartition
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.schemas.base import market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
-from tests.support.connectors.processed.trades import Trade
+from tests.support.archive.processed.trades import Trade
 
 PLACE = ("ticks", 0)
 KEY = "BTC/USDT@binance"

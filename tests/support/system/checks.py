@@ -58,7 +58,7 @@ from quorum.streams.workers.desk.progress import processed
 from quorum.streams.workers.lake.restore import record_of
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.testkit.venue.engine import Engine
-from tests.support.executor.invariants import check_lives, check_placements
+from tests.support.agents.executor.invariants import check_lives, check_placements
 from tests.support.simulation.checker import violations
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kernel import ViolationError

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.venue import Market
-from quorum.streams.supervisor.worker_process import ROLES
+from quorum.streams.hosting.worker_process import ROLES
 from quorum.streams.transports.kafka.settings import partition_of
 from tests.support.pinned import pinned
 from tests.support.simulation.accounts import PAIRS

@@ -19,7 +19,7 @@ from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, TARGETS, VERDICTS
-from quorum.streams.supervisor.agent_parts import DeskPart, StrategyPart
+from quorum.streams.hosting.agent_parts import DeskPart, StrategyPart
 from quorum.streams.supervisor.monitoring.logs import extra_fields
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.strategy.process import FollowerProcess

@@ -16,12 +16,12 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.follower import Follower
+from quorum.streams.hosting.worker_process import ROLES, Worker
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.shutdown import END_S
-from quorum.streams.supervisor.worker_process import ROLES, Worker
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.lake.archiver import Archiver

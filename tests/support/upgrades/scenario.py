@@ -31,12 +31,12 @@ from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.schemas.topics import TOPICS_OF
 from quorum.storage.book.files import load_book
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka_log import KafkaLog
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.support.agents.builders import BTC, ETH, TRADING_RULES, bar, news
 from tests.support.connectors.venues.rig import PRICE, SPOT

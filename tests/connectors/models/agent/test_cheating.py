@@ -23,9 +23,9 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import DocumentSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.point_in_time import Known
+from tests.support.connectors.documents.libraries import imported, word_counts
 from tests.support.connectors.models.agent.rig import HELLO, JOINS, NEW, NOW, Gateway, Program, book_of, call, market
 from tests.support.connectors.models.scripted_model import Scripted
-from tests.support.documents.libraries import imported, word_counts
 from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow

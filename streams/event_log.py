@@ -1,0 +1,158 @@
+"""Where live books keep their events, as the programs around them see it: on Kafka, or in a SQLite file.
+
+Commands, feeds and viewers know only this interface. `kafka_log` and `transports.embedded.log` implement it. An export
+needs only its part `BookLog`, which `streams.workers.lake.log` implements for a lake.
+"""
+
+from __future__ import annotations
+
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+from quorum.schemas.base import Event
+from quorum.schemas.errors import LogError
+from quorum.schemas.topics import FILLS, ORDERS
+from quorum.streams.supervisor.restart_loop import why_failed
+
+if TYPE_CHECKING:
+    from quorum.connectors.feeds.protocol import Stream
+    from quorum.reports.explain.event_search import Marks, Span
+    from quorum.schemas.events.control import Command
+    from quorum.schemas.events.placements import DifferenceFound
+    from quorum.streams.ops.command_outcome import Outcome
+    from quorum.streams.ops.live_timelines import Follower
+    from quorum.streams.ops.overview import Watcher
+    from quorum.streams.transports.raw_records import Record
+    from quorum.streams.workers.desk.bookhost import BookHost
+
+E = TypeVar("E", bound=Event)
+
+
+class Publisher(Protocol):
+    """Writes events to their topics, in order. Every method raises LogError if an event was not accepted."""
+
+    def send(self, event: Event) -> None:
+        """Queue an event. Raises BufferError if too many are waiting."""
+
+    def poll(self, wait_s: float = 0.0) -> None:
+        """Wait up to `wait_s` for the queued events to leave."""
+
+    def confirm(self) -> None:
+        """Wait until all queued events are stored."""
+
+    def publish(self, events: Iterable[Event]) -> None:
+        """Send events, and wait until they are stored."""
+
+
+class Tail(Protocol):
+    """Follows one topic. One thread at a time may use it."""
+
+    def catch_up(self) -> Iterator[list[Event]]:
+        """Yield the events up to the topic's present end, in batches."""
+
+    def poll(self, wait_s: float) -> list[Event]:
+        """Return the next events, or none after `wait_s`."""
+
+    def close(self) -> None:
+        """Disconnect. A later call continues where this one ended."""
+
+
+class BookLog(ABC):
+    """The history of some books, which can be read from its beginning."""
+
+    where: str
+    """The log's location, as shown in messages."""
+
+    @abstractmethod
+    def events(self, topic: str, book: str) -> Iterator[Event]:
+        """Yield a book's events on a topic, oldest first. An event may be repeated."""
+
+    @abstractmethod
+    def journal(self, book: str) -> Iterator[list[Event]]:
+        """Yield a book's journal in batches."""
+
+    @abstractmethod
+    def inputs(self) -> Iterator[Record]:
+        """Yield the records of the topics of fills, commands, verdicts and targets, each partition in order.
+
+        Records that came with a book from another log are history, and are left out.
+        """
+
+    def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
+        """Return the next offset that a book's sequencer reads, by topic and partition, as far as the log tells."""
+        return {}
+
+
+class EventLog(BookLog):
+    """The topics of some live books. Methods raise one of `errors` if they cannot be reached."""
+
+    errors: tuple[type[Exception], ...] = (LogError,)
+
+    @abstractmethod
+    def deployment(self) -> str:
+        """Return the unique id of this deployment. Command signatures include it, so they are valid nowhere else."""
+
+    def why_failed(self, part: str, error: BaseException) -> str:
+        """Return why a part of a worker has ended, or an empty string if it has crashed."""
+        return why_failed(part, error)
+
+    def hazards(self) -> list[str]:
+        """Return a sentence for each setting by which this log may lose records, with its remedy."""
+        return []
+
+    def admit(self, books: Sequence[str]) -> None:
+        """Raise LogError if one of these books has never run here, and the log's settings can lose records."""
+
+    # Writing
+
+    @abstractmethod
+    def publisher(self, clock: Callable[[], int] = time.time_ns) -> Publisher:
+        """Return a new publisher. `clock` returns the time of writing, in ns."""
+
+    @abstractmethod
+    def submit(self, command: Command, until: float) -> Outcome:
+        """Write a command, and wait until it is journaled or refused. `until` is a `time.monotonic()` deadline."""
+
+    # Reading
+
+    @abstractmethod
+    def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
+        """Yield a book's events on a topic in growing blocks, newest block first, each in order.
+
+        Without `book`, yield all events of a topic that is not divided by book.
+        """
+
+    @abstractmethod
+    def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
+        """Yield recent market data and texts of these streams, each stream's newest event first."""
+
+    @abstractmethod
+    def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
+        """Yield a book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
+
+    @abstractmethod
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        """Yield the events of these types whose encoding contains one of the byte strings `marks`, newest first.
+
+        The types must belong to one topic. `span` is a range of `observed_at` that may be used to narrow the search.
+        """
+
+    @abstractmethod
+    def tail(self, topic: str, book: str = "", since: int = 0) -> Tail:
+        """Follow a topic, or one book's events on it, from those written at `since`, in ns."""
+
+    @abstractmethod
+    def watcher(self, newest: Mapping[str, int] | None = None) -> Watcher:
+        """Return a reader of the books' current state. `newest` maps each topic to how many recent records to read."""
+
+    @abstractmethod
+    def follower(self, history_s: float) -> Follower:
+        """Return a reader that keeps each book's timeline up to date, with `history_s` seconds of market data and
+        texts.
+        """
+
+    def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
+        """Return a book's orders followed by the real venue's answers, and the inconsistencies found among them."""
+        return [*self.events(ORDERS, book), *self.events(FILLS, book)], []

@@ -1,0 +1,100 @@
+"""Keeps two live books from sharing a name or an account, whichever logs they run on."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from quorum.agents.policy.setting_changes import account_names, sharing_refusal
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.streams.event_log import EventLog
+from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.streams.transports.embedded.store import books_folder
+from quorum.streams.workers.sequencer.registry import Registry, loaded_registry
+
+
+def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> None:
+    """Raise BookError if a book's name is duplicated or retired, or if it conflicts with another over an account.
+
+    A book that has run on Kafka never starts on a SQLite log, nor the other way round: it would lack its positions.
+    """
+    names, running = [book.name for book in books], {book.name for book in registry.books}
+    if twice := sorted({name for name in names if names.count(name) > 1}):
+        raise BookError(f"two files have a book named {twice[0]!r}; book names must be unique")
+    for book in books:
+        if book.name in registry.retired:
+            raise BookError(f"{book.name} has been retired, and its name can't be reused; choose another name")
+        embedded = [each for log in EmbeddedLog.all() for each in loaded_registry(log).books] if book.accounts else []
+        if refusal := sharing_refusal(book, [*registry.books, *books, *embedded]):
+            raise BookError(refusal)
+        if book.name in running:
+            continue
+        if isinstance(event_log, EmbeddedLog):
+            _refuse_book_of_kafka(book)
+        else:
+            _refuse_second_copy(book.name)
+
+
+def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
+    """Note on this machine that these books run on Kafka, and in which accounts, if `event_log` is there."""
+    for book in () if isinstance(event_log, EmbeddedLog) else books:
+        with suppress(OSError):  # a read-only folder can get no SQLite log either
+            books_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+            lines = [event_log.where, *sorted(account_names(book))]
+            _kafka_note(book.name).write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+
+
+def release_accounts(name: str) -> None:
+    """Note on this machine that a book on Kafka has been retired, so another may use its accounts."""
+    with suppress(OSError):  # it has no note here
+        where, _ = _read_note(_kafka_note(name))
+        _kafka_note(name).write_text(f"{where}\n", encoding="utf-8")
+
+
+def is_taken_by_live_book(name: str) -> bool:
+    """Return whether a book of this name has run on Kafka, or has a SQLite log with accounts."""
+    embedded = EmbeddedLog.of(name)
+    if not embedded.store.exists:
+        return _kafka_note(name).exists()
+    with closing(embedded.store):
+        registry = loaded_registry(embedded)
+    return any(book.accounts for book in (*registry.books, *registry.files.values()))
+
+
+def _kafka_note(name: str) -> Path:
+    return books_folder() / f"{name}.kafka"
+
+
+def _read_note(note: Path) -> tuple[str, set[str]]:
+    """Return where a book's log is, and the names of its accounts."""
+    where, _, accounts = note.read_text("utf-8").partition("\n")
+    return where, set(accounts.splitlines())
+
+
+def _refuse_book_of_kafka(book: Book) -> None:
+    """Raise BookError if a book on Kafka has this book's name, or one of its accounts."""
+    note = _kafka_note(book.name)
+    if note.exists():
+        raise BookError(
+            f"{book.name} has its log on {_read_note(note)[0]}; continue it there with --kafka or"
+            f" QUORUM_KAFKA_BOOTSTRAP. To start a new book without Kafka, choose another name, or delete {note}"
+        )
+    for note in sorted(books_folder().glob("*.kafka")):
+        where, accounts = _read_note(note)
+        if shared := accounts & account_names(book):
+            raise BookError(
+                f"{note.stem} already trades in the account {min(shared)}, on {where}; retire it there, or give"
+                f" {book.name} a subaccount and a `profile`. If it is already retired, delete {note}"
+            )
+
+
+def _refuse_second_copy(name: str) -> None:
+    """Raise BookError if a SQLite log has this name. On Kafka, the book would start without its positions."""
+    embedded = EmbeddedLog.of(name)
+    if embedded.store.exists:
+        raise BookError(
+            f"{name} has a log in {embedded.where}; close its positions, retire it with `quorum books retire {name}`,"
+            " and start it on Kafka under a new name (docs/guides/paper.md#switch-to-kafka)"
+        )

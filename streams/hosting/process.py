@@ -1,0 +1,115 @@
+"""What every long-running command assembles: logs without secrets, health pages, and parts that suit any log."""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from getpass import getuser
+from pathlib import Path
+from typing import TYPE_CHECKING, Self
+
+from quorum.connectors.environment import VARIABLES
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.voters import KEYED
+from quorum.schemas.events.control import HistoryGiven
+from quorum.streams.event_log import EventLog
+from quorum.streams.supervisor import shutdown
+from quorum.streams.supervisor.monitoring import logs
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.pages import serve
+from quorum.streams.supervisor.restart_loop import Part
+from quorum.streams.workers.sequencer.registry import Registry
+
+if TYPE_CHECKING:
+    from quorum.streams.workers.alerts.delivery import Dispatch
+    from quorum.streams.workers.feeds.book_feeds import FeedPlan
+
+_SECRET = re.compile(r"QUORUM_ALERT_.*|.*_(KEY|TOKEN|SECRET|PASSWORD)")
+"""Environment variables whose values are kept out of logs, also for books that start later."""
+
+
+class Process:
+    """A process that runs until a signal stops it. As a context manager, it closes what its parts have opened."""
+
+    def __init__(self, event_log: EventLog, name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
+        """Set up the logs. `port` and `host` are those of the health pages."""
+        self.event_log, self._name, self._address = event_log, name, (port, host)
+        self._secrets = [value for variable, value in VARIABLES.items() if _SECRET.fullmatch(variable)]
+        self.hide(secrets)
+        self.health, self.registry, self.opened = Health(name), Registry(event_log), ExitStack()
+        self.parts: dict[str, Callable[[], Part]] = {}
+        """Factories of the parts to run besides the roles, by name."""
+        self.past: EventLog | None = event_log
+        """The log, or None if it did not exist at the start."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.opened.close()
+
+    def hide(self, secrets: Iterable[str]) -> None:
+        """Keep further secrets out of the logs."""
+        self._secrets += secrets
+        logs.configure(self._name, secrets=self._secrets)
+
+    @contextmanager
+    def serving(self) -> Iterator[threading.Event]:
+        """Serve the health and metrics pages during the block. Yield an event that is set on a shutdown signal."""
+        with shutdown.stop_on_signal() as stopping, serve(self.health, *self._address):
+            yield stopping
+
+    def dispatch_of(self, path: Path) -> Dispatch:
+        """Load the alert routes file at `path`, and return its rules with the opened channels and the heartbeat URL.
+
+        Raises QuorumError if the file is invalid or a secret is missing.
+        """
+        from quorum.connectors.alerts.channels import open_channels
+        from quorum.connectors.alerts.routes import load_routes
+        from quorum.connectors.alerts.transports import url_in
+        from quorum.streams.workers.alerts.delivery import Dispatch
+
+        routes = load_routes(path)
+        heartbeat = url_in(routes.heartbeat_env) if routes.heartbeat_env else ""
+        return Dispatch(routes, open_channels(routes), heartbeat)
+
+    def add_warm_up(self, archive: str, books: Sequence[Book]) -> None:
+        """Add the part that gives the books the newest bars of an archive."""
+        from quorum.connectors.store.protocol import place_of
+        from quorum.storage.warm_up_bars import histories
+        from quorum.storage.warm_up_events import LiveHistory
+        from quorum.streams.ops.warmup import WarmUp
+
+        def read() -> Iterator[HistoryGiven]:
+            for book in books:
+                yield from histories(place_of(archive), book, time.time_ns(), getuser(), LiveHistory)
+
+        self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
+
+    def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
+        """Add the feeds of the books, which also warm them up."""
+        from quorum.streams.workers.feeds.book_feeds import PART, BookFeeds
+
+        names = {book.name for book in books}
+        self.parts[PART] = lambda: BookFeeds(self.event_log, self.registry, names, plan, self.health, getuser())
+
+
+def keys_of(books: Sequence[Book]) -> list[str]:
+    """Return the API keys of the books' hosted models, to keep them out of logs.
+
+    Raises BookError if a model has no key or no price, because the gateway could not call it.
+    """
+    from quorum.connectors.models import model_clients
+    from quorum.connectors.models.budget import CappedBudget
+    from quorum.connectors.models.keys import NO_KEY, address_of
+
+    keys: set[str] = set()
+    for book in books:
+        model_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0)
+        asked = [book.models[name] for name in book.asked]
+        called = [model for model in asked if model.kind in KEYED]
+        keys.update(address_of(model).key for model in called)
+    return sorted(keys - {NO_KEY})

@@ -1,0 +1,45 @@
+"""Takes a book's settings from its journal if `books` has lost them, so that its file cannot loosen its limits."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.schemas.topics import BOOKS, PROGRESS
+from quorum.streams.event_log import EventLog
+from quorum.streams.ops.changes import Start, present_state, start_of
+from quorum.streams.ops.overview import NEWEST
+from quorum.streams.workers.sequencer.registry import Registry
+
+
+def lost_books(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> list[str]:
+    """Return the names of those books that have run before, but whose settings the topic `books` has lost."""
+    unknown = {book.name for book in books} - {book.name for book in registry.books}
+    if not unknown:
+        return []
+    with event_log.watcher({topic: NEWEST[topic] for topic in (BOOKS, PROGRESS)}) as watcher:
+        return [view.book for view in watcher.overview.in_order() if view.book in unknown and view.has_lost_settings]
+
+
+def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) -> list[Start]:
+    """Return the settings with which each book file starts or continues; see `start_of`.
+
+    If the topic `books` has lost a book's settings, they are recovered from its journal.
+    """
+    lost = lost_books(event_log, registry, files)
+    return [_recovered(event_log, file) if file.name in lost else start_of(registry, file) for file in files]
+
+
+def _recovered(event_log: EventLog, file: Book) -> Start:
+    """Return the settings in force. The file changes none: its edits cannot be told from values that were replaced."""
+    host = present_state(event_log, file.name)
+    if host.failure or not host.seq:
+        raise BookError(
+            f"{file.name} has run before, but neither `{BOOKS}` nor its journal shows the limits in force; run"
+            " `quorum ops lake restore`, or choose another name (docs/runbook/lost-topic.md)"
+        )
+    if host.running.is_retired:
+        raise BookError(f"{file.name} has been retired, and its name can't be reused; choose another name")
+    desk = host.running.desk  # there is none if its first settings were refused
+    return Start(desk.book, file, desk.book, is_recovered=True) if desk else Start(file, file)

@@ -1,0 +1,235 @@
+"""One worker process: runs the requested roles, restarts each one that fails, and shuts them down in order.
+
+The desk is a Faust application in the main thread's event loop, and every other role has threads of its own. Roles do
+not depend on each other, so each can run in its own process, or on its own machine. A role starts its Kafka clients
+only for the partitions that have books.
+
+A worker that has both the sequencer and the strategies keeps them in one process. A bar and the strategy's answer are
+then committed together, which saves a trip through Kafka.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from functools import partial
+from logging import getLogger
+from operator import attrgetter
+from typing import Any, Literal
+
+from quorum.runtime.garbage_collection import freeze
+from quorum.schemas.book.book import Book
+from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
+from quorum.streams.hosting.agent_parts import DeskPart, StrategyPart
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Part, Probe, Threads, Turns, supervise, tune_interpreter
+from quorum.streams.supervisor.shutdown import END_S
+from quorum.streams.transports.kafka import permissions
+from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch
+from quorum.streams.transports.kafka.lag import EVERY_S, JournalLag, why_unreachable
+from quorum.streams.transports.kafka.membership import Membership
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.workers.paper.executor import PaperExecutor
+from quorum.streams.workers.sequencer.clock import SteadyClock
+from quorum.streams.workers.sequencer.command_watch import CommandWatch
+from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
+from quorum.streams.workers.sequencer.sequencer import Pace, Sequencer
+from quorum.streams.workers.sequencer.sharing import Readers
+from quorum.streams.workers.strategy.agent import PartitionLog
+from quorum.streams.workers.strategy.attached import AttachedStrategies
+
+Role = Literal["sequencer", "desk", "strategy", "gateway", "executor"]
+ROLES: tuple[Role, ...] = ("sequencer", "desk", "strategy", "gateway", "executor")
+BUSIEST: tuple[tuple[Role, ...], ...] = (("desk",), ("sequencer", "strategy"), ("executor",))
+"""The order in which roles get their own process. The gateway gets none: it mostly waits."""
+BOOKS_PER_DESK = 50
+"""Number of books for which a further desk is worth its memory."""
+STRATEGIES_END_S = 5.0
+"""Seconds for strategies to save their states. A failed sequencer waits no longer before it starts again."""
+log = getLogger("quorum.worker")
+
+
+def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
+    """Return the default number of a worker's processes: one for each core that its roles and books can use.
+
+    Many books get one more. On two cores, the sequencer would otherwise wait for the executor's threads.
+    """
+    rounds = max(books - 1, 0) // BOOKS_PER_DESK
+    usable = len(_groups(roles)) + ("gateway" in roles) + rounds * len(_repeatable(roles))
+    return min(cores + (cores > 1 and rounds > 0 and "sequencer" in roles), max(usable, 1))
+
+
+def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[tuple[Role, ...], str]]]:
+    """Divide roles among up to `processes` processes. Return the main process's roles, and those of each child.
+
+    Each child's roles come with a suffix for its worker name. Once each group has a process, the remaining processes
+    run further desks and strategies, which share the partitions as those of other workers do.
+    """
+    groups = _groups(roles)
+    if "gateway" not in roles:
+        del groups[-1:]  # the main process keeps it
+    children = [(group, "") for group in groups]
+    children += [(group, f".{n}") for n in range(2, PARTITIONS + 1) for group in _repeatable(roles)]
+    del children[max(processes - 1, 0) :]
+    elsewhere = {role for group, suffix in children if not suffix for role in group}
+    return [role for role in roles if role not in elsewhere], children
+
+
+def _groups(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
+    """Return the roles that can have a process of their own, busiest first."""
+    groups = (tuple(role for role in group if role in roles) for group in BUSIEST)
+    return [group for group in groups if group]
+
+
+def _repeatable(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
+    """Return the groups whose work grows with the number of books: those that run a desk, or a replica of one."""
+    return [group for group in _groups(roles) if "desk" in group or "strategy" in group]
+
+
+def run_roles(kafka: Kafka, roles: Sequence[Role], health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
+    """Run some roles in a child process. `options` are those of `Worker`."""
+    tune_interpreter()
+    freeze()
+    Worker(kafka, Registry(KafkaLog(kafka)), roles, health, **options).run(stopping)
+
+
+class Worker:
+    """Runs a set of roles in this process for the books on the cluster."""
+
+    def __init__(
+        self,
+        kafka: Kafka,
+        registry: Registry,
+        roles: Sequence[Role],
+        health: Health,
+        *,
+        name: str = "",
+        start: Literal["earliest", "latest"] = "latest",
+        extra_roles: Mapping[str, Callable[[], Part]] | None = None,
+        may_idle: bool = False,
+    ) -> None:
+        """Create a worker; nothing runs yet.
+
+        With a fixed `name`, the worker keeps its partitions across a restart. `extra_roles` maps further roles to their
+        factories. A desk that `may_idle`, as one of several, is ready even if other desks have all partitions.
+        """
+        self._kafka, self._registry, self._roles, self._health = kafka, registry, list(roles), health
+        self._name, self._start, self._extra_roles = name, start, dict(extra_roles or {})
+        self._desk: DeskPart | None = None
+        self._may_idle = may_idle
+        self._clock, self._pace, self._readers = SteadyClock(), Pace(), Readers()
+        self._commands = CommandWatch(kafka)
+        health.probe("clock", self._clock.reason)
+
+    def run(self, stopping: threading.Event) -> None:
+        """Run until `stopping` is set. Call this from the main thread if the desk is one of the roles."""
+        log.info("started", extra={"roles": [*self._roles, *self._extra_roles]})
+        if self._roles:
+            self._registry.load()
+        member = partial(Membership, self._kafka, worker=self._name, health=self._health)
+        executor = partial(PaperExecutor, self._kafka, clock=self._clock)
+        makers: dict[Role, Callable[[], Part]] = {
+            "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
+            "executor": partial(member, "executor", ORDERS, executor, is_needed=self._has_paper_book),
+            "gateway": partial(FollowingPart, self._registry, attrgetter("asked"), self._gateway),
+        }
+        if "sequencer" not in self._roles:
+            makers["strategy"] = partial(StrategyPart, self._kafka, self._name, self._clock)
+        parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role in makers}
+        parts |= self._helpers() | self._extra_roles
+        run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
+        threads = Threads(END_S)
+        for name, make in parts.items():
+            threads.start(name, partial(run, name, make), stopping)
+        if "desk" in self._roles:
+            run("desk", self._make_desk, stopping)
+        stopping.wait()
+        threads.stop(*parts)
+
+    def _helpers(self) -> dict[str, Callable[[], Part]]:
+        """Return the parts that the roles need besides their own."""
+        helpers: dict[str, Callable[[], Part]] = {}
+        if self._roles:
+            reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
+            self._health.probe("kafka", lambda: reachability.reason)
+            helpers |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
+        users = [role for role in permissions.ROLES if role in self._roles or role in self._extra_roles]
+        if topics := [topic for role in users for topic in permissions.read_by(role)]:
+            blockage = Probe(TransactionWatch(self._kafka, topics).report, EVERY_S)
+            self._health.probe("partitions", lambda: blockage.reason)
+            helpers["transactions"] = lambda: blockage
+        if "desk" in self._roles:
+            lag = JournalLag(
+                self._kafka,
+                lambda: self._registry.books,
+                lambda: self._desk.next_offsets() if self._desk else {},
+                lambda reason: self._desk.restart(reason) if self._desk else None,
+            )
+            self._health.probe("journal", lambda: "" if self._is_spare() else lag.reason())
+            self._health.probe("prices", lambda: self._desk.missing_prices() if self._desk else "")
+            helpers["lag"] = lambda: lag
+        return helpers
+
+    def _is_spare(self) -> bool:
+        desk = self._desk
+        return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
+
+    def _make_desk(self) -> DeskPart:
+        self._desk = DeskPart(self._kafka, self._name, clock=self._clock)
+        return self._desk
+
+    def _has_paper_book(self, partition: int) -> bool:
+        names = [book.name for book in self._registry.books if not book.accounts]
+        return any(partition_of(name) == partition for name in [*names, *self._registry.unreadable])
+
+    def _sequencer(self, partition: int) -> Part:
+        """Return a partition's sequencer, and beside it its strategies if they are this worker's role too."""
+        clock = self._clock
+        strategies = None
+        if "strategy" in self._roles:
+            strategies = AttachedStrategies(partial(PartitionLog, self._kafka, partition, clock), clock)
+        sequencer = Sequencer(
+            self._kafka,
+            partition,
+            self._registry,
+            start=self._start,
+            clock=clock,
+            latest=clock.latest,
+            pace=self._pace,
+            readers=self._readers,
+            commands=self._commands,
+            strategies=strategies,
+        )
+        if strategies is None:
+            return sequencer
+        return _WithStrategies(sequencer, strategies, f"strategy-{partition}", self._kafka, self._health)
+
+    def _gateway(self, books: Sequence[Book]) -> Part:
+        from quorum.streams.workers.gateway.answering import askable
+        from quorum.streams.workers.gateway.gateway import Gateway
+
+        return Gateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
+
+
+class _WithStrategies(Part):
+    """A sequencer whose strategies run while it has books. They end with it, as they may have seen a failed commit."""
+
+    def __init__(
+        self, sequencer: Sequencer, strategies: AttachedStrategies, name: str, kafka: Kafka, health: Health
+    ) -> None:
+        self._sequencer = sequencer
+        self._name = name
+        self._health = health
+        self._supervise = partial(supervise, KafkaLog(kafka).why_failed, health, name, lambda: strategies)
+
+    def turns(self) -> Turns:
+        try:
+            with Threads(STRATEGIES_END_S) as threads, closing(self._sequencer.turns()) as turns:
+                for pause_s in turns:
+                    if self._sequencer.entries and not threads.running:
+                        threads.start(self._name, self._supervise)
+                    yield pause_s
+        finally:
+            self._health.gone(self._name)

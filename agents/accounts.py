@@ -17,7 +17,7 @@ from quorum.ledger.position import change_position
 from quorum.ledger.rates import converted
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import Booked, EquityMarked, PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled
 
 AVERAGE = Context(prec=20, rounding=CONTEXT.rounding)
@@ -47,7 +47,7 @@ def book(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
     return _settle(desk, holding, event, event.order or event.id, paid, realised, fee, reason)
 
 
-def book_corporate_action(desk: Desk, holding: Holding, action: ActionApplied) -> Decimal | None:
+def book_corporate_action(desk: Desk, holding: Holding, action: CorporateActionApplied) -> Decimal | None:
     """Book a split, a dividend or a delisting. If that ends a round trip, return its PnL after fees.
 
     A dividend counts as realized PnL. Shares that are cashed out count as sold without a fee.
@@ -144,7 +144,7 @@ def _currencies(desk: Desk, holding: Holding, rate: Decimal | None) -> dict[str,
 
 
 def next_mark_at(desk: Desk) -> int:
-    """Return the time, in ns, from which a clock tick marks equity: the next multiple of `mark_every_min` minutes."""
+    """Return the time, in ns, from which a clock event marks equity: the next multiple of `mark_every_min` minutes."""
     accounts = desk.accounts
     if accounts.wants_mark:
         return accounts.mark_at

@@ -147,7 +147,7 @@ class Desk:
     now: int
     seq: int
     cause: str
-    """Id of the last journal entry other than market data."""
+    """Id of the last journal record other than market data."""
     emitted: int
     """Number of events so far. It keeps their ids apart."""
     began_at: int
@@ -158,7 +158,7 @@ class Desk:
     bars_due_at: int
     """While some bars of this moment are missing: when to look for them again. The timers wait until then."""
     priced_seq: int
-    """The last journal entry that has changed a price or the accounts."""
+    """The last journal record that has changed a price or the accounts."""
     accounts: Accounts
     breakers: Breakers
     approvals: Approvals
@@ -182,7 +182,7 @@ class Desk:
     timers: list[tuple[int, str]]
     """A heap of times, each with an instrument, or with an empty name for the whole book."""
     due: int
-    """Time of the next clock tick that the desk needs. It is `now` while something is undecided."""
+    """Time of the next clock event that the desk needs. It is `now` while something is undecided."""
 
     def __init__(self, book: Book, began_at: int = 0) -> None:
         self.book, self.rates, self.bar_s = book, Rates(book), book.features.bar_s
@@ -198,7 +198,7 @@ class Desk:
         """By future, the contract that is rolled into it."""
         traded = list(dict.fromkeys(each.calendar for each in self.listed if each.instrument.traded))
         self._day_calendar = traded[0] if len(traded) == 1 else None
-        self.uses_atr = bool(book.strategy.stop_atr or book.strategy.target_atr)
+        self.uses_atr = bool(book.strategy.stop_atr or book.strategy.take_profit_atr)
         self.has_voters, self.keeps_trades, self.exits = bool(book.asked), book.keeps_trades, book.exits.in_use
         reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits
         self.measures_bars = bool(began_at or reads_indicators or book.risk.sizing != "fixed_fraction")
@@ -208,13 +208,13 @@ class Desk:
         self.watches_losses = book.breakers.uses(["drawdown", "daily_loss", "rolling_loss"])
         self.watches_prices = book.breakers.uses(["flash_move", "fast_move", "spread"])
         self.events: list[Event] = []
-        """What the journal entry that is being applied has led to so far."""
+        """What the journal record that is being applied has led to so far."""
         self.closed: Sequence[Candle] = ()
         """The bars that it has closed, if it came through `step`."""
         self.series: Mapping[str, Published] = {}
         """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
         self._equity = 0, ZERO
-        """The journal entry at which equity was last added up, and the sum."""
+        """The journal record at which equity was last added up, and the sum."""
         self._equal_share = -1, 0.0
         """The time at which the symbols were last counted, and the share of each."""
         self._derived: dict[object, Any] = {}
@@ -297,20 +297,20 @@ class Desk:
         self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
 
     def touch(self, holding: Holding) -> None:
-        """Mark an instrument as changed, so that its orders are reviewed at the next clock tick."""
+        """Mark an instrument as changed, so that its orders are reviewed at the next clock event."""
         self.changed[holding.name], self.due = None, self.now
 
     def touch_all(self) -> None:
-        """Mark all instruments as changed, so that their orders are reviewed at the next clock tick."""
+        """Mark all instruments as changed, so that their orders are reviewed at the next clock event."""
         self.changed, self.due = dict.fromkeys(self.holdings), self.now
 
     def touch_waiting(self) -> None:
-        """Have the entries that wait for capacity under the risk limits reviewed at the next clock tick."""
+        """Have the entries that wait for capacity under the risk limits reviewed at the next clock event."""
         if self.waiting:
             self.changed, self.waiting, self.due = self.changed | self.waiting, {}, self.now
 
     def touch_postponed(self) -> None:
-        """Have the instruments that wait for the strategy's response reviewed at the next clock tick."""
+        """Have the instruments that wait for the strategy's response reviewed at the next clock event."""
         if self.postponed:
             self.changed, self.postponed, self.due = self.changed | self.postponed, {}, self.now
 
@@ -361,12 +361,16 @@ class Desk:
         """
         if self.breakers.constraints or holding.constraints:
             for name, constraint in (self.breakers.constraints | holding.constraints).items():
-                if constraint.action in actions:
+                if constraint.response in actions:
                     return name
         for other in holding.listings:
             if other is not holding:
                 for name, constraint in other.constraints.items():
-                    if constraint.source == "breaker" and constraint.action != "stop" and constraint.action in actions:
+                    if (
+                        constraint.source == "breaker"
+                        and constraint.response != "stop"
+                        and constraint.response in actions
+                    ):
                         return name
         return ""
 

@@ -25,8 +25,8 @@ from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import NOT_RESTING, TOO_SMALL_ALONE
 from quorum.ledger.position import sign
 from quorum.schemas.base import Event
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound, Command
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.execution import (
@@ -50,7 +50,7 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 def record(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case for each kind of input
     """Update the book's state with an input such as a fill, a vote or a command.
 
-    Market data and clock ticks go elsewhere.
+    Market data and clock events go elsewhere.
     """
     holding = desk.holdings.get(event.key)
     match event:
@@ -92,7 +92,7 @@ def record(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case 
                 questions.ask_on_news(desk, vetted)
         case SeriesPublished() | FundingSettled():
             chart.record_number(desk, event)
-        case ActionTaken() if holding:
+        case CorporateActionTaken() if holding:
             record_corporate_action(desk, holding, event)
         # From the sequencer and from operators
         case BacklogFound():
@@ -226,7 +226,7 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
         board.halt(desk, holding.name, problem)
 
 
-def record_corporate_action(desk: Desk, holding: Holding, event: ActionTaken) -> None:
+def record_corporate_action(desk: Desk, holding: Holding, event: CorporateActionTaken) -> None:
     """Apply a split, a dividend or a delisting to an instrument's prices, position, wanted position and orders.
 
     They all change at once, so that no circuit breaker mistakes the action for a price move or a loss.

@@ -63,11 +63,11 @@ class RunningBook:
 
     @property
     def due(self) -> int:
-        """Time of the next clock tick that the book needs, in ns."""
+        """Time of the next clock event that the book needs, in ns."""
         return NEVER if self.desk is None or self.is_retired else self.desk.due
 
     def process(self, entry: Event) -> list[Event]:
-        """Apply the next journal entry to the book, and return the events that it causes, such as orders.
+        """Apply the next journal record to the book, and return the events that it causes, such as orders.
 
         Raises StoppedError if that fails. The book's state is then unusable.
         """

@@ -119,13 +119,13 @@ def _adapt_holding(desk: Desk, holding: Holding, old: Book) -> None:
     if trade and trade.managed:
         trade.managed.memories = {name: each for name, each in trade.managed.memories.items() if name in desk.exits}
     if trade and (_levels_of(old) != _levels_of(book) or (desk.exits and not trade.managed)):
-        text = f"{holding.name}: the new exits apply to the next position; the open one keeps its stop and target"
+        text = f"{holding.name}: the new exits apply to the next position; the open one keeps its stop and take-profit"
         desk.alert("warning", text, holding.name)
 
 
 def _levels_of(book: Book) -> tuple[float | None, ...]:
     """Return the settings that give a position its stop and its take-profit when it opens."""
-    return book.exits.stop_pct, book.exits.take_profit_pct, book.strategy.stop_atr, book.strategy.target_atr
+    return book.exits.stop_pct, book.exits.take_profit_pct, book.strategy.stop_atr, book.strategy.take_profit_atr
 
 
 def _adapt_routes(desk: Desk) -> None:

@@ -2,9 +2,9 @@
 
     market data  ─▶ see:     prices and bars ─▶ (the strategy, outside the desk) ─▶ targets
     other inputs ─▶ record:  targets become goals, verdicts votes, fills positions, and commands constraints
-    a clock tick ─▶ decide:  consensus ─▶ breakers ─▶ goals ─▶ exits and stops ─▶ risk ─▶ entries
+    a clock event ─▶ decide:  consensus ─▶ breakers ─▶ goals ─▶ exits and stops ─▶ risk ─▶ entries
 
-Inputs only change the state, and note which instruments they concern. A clock tick ends their moment, and only then
+Inputs only change the state, and note which instruments they concern. A clock event ends their moment, and only then
 are orders placed and canceled. So the bars of one moment are decided together, and after an outage
 the book trades once, towards its newest goals. `desk.due` says when the host must journal the next tick.
 """
@@ -48,7 +48,7 @@ from quorum.schemas.events.market import MARKET_EVENTS
 
 
 def see(desk: Desk, row: Row) -> Sequence[Candle]:
-    """Apply the next journal entry, which is market data, and return the bars that it closes.
+    """Apply the next journal record, which is market data, and return the bars that it closes.
 
     Most prices call for no decision. They stay in floats, and cause no event.
     """
@@ -95,7 +95,7 @@ def review_price(
 
 
 def step(desk: Desk, event: Event) -> list[Event]:
-    """Apply a journal entry, and return the events that follow from it. One that was delivered before is ignored.
+    """Apply a journal record, and return the events that follow from it. One that was delivered before is ignored.
 
     Raises StoppedError if that fails. The state is then unusable, so the host must stop the book, not skip the entry.
     """
@@ -127,7 +127,7 @@ def step(desk: Desk, event: Event) -> list[Event]:
 
 
 def stopped(entry: Event, error: Exception) -> StoppedError:
-    """Return the error that stops a book whose desk has failed on a journal entry."""
+    """Return the error that stops a book whose desk has failed on a journal record."""
     return StoppedError("desk", f"{type(entry).__name__} {entry.id}", entry.seq, f"{type(error).__name__}: {error}")
 
 
@@ -320,7 +320,7 @@ def move_stop(desk: Desk, holding: Holding) -> None:
 
 
 def keep_clock_running(desk: Desk) -> None:
-    """Ask for the next equity mark if something is reviewed at regular clock ticks, such as working entries."""
+    """Ask for the next equity mark if something is reviewed at regular clock events, such as working entries."""
     if desk.open_entries or desk.needs_regular_ticks:
         accounts.request_mark(desk)
 

@@ -1,7 +1,7 @@
 """Run many books on one worker: `python -m benchmarks.books --books 1 10 50 200 500`.
 
 One `quorum live` runs books with one instrument each, while trades arrive at a steady rate from its start. Once
-every book is ready, this measures the worker's processor time per journal entry, and the lag of the slowest book: the
+every book is ready, this measures the worker's processor time per journal record, and the lag of the slowest book: the
 age of the last entry that its desk has processed. The lag includes the time between two trades.
 """
 
@@ -54,7 +54,7 @@ class Result(NamedTuple):
 
     @property
     def us_per_entry(self) -> float:
-        """The worker's processor time per journal entry, in µs."""
+        """The worker's processor time per journal record, in µs."""
         return self.cores / max(self.entries_per_s, 1) * 1e6
 
 
@@ -78,7 +78,7 @@ def trade(instrument: str, number: int) -> bytes:
 
 
 class Progress:
-    """Tracks the last journal entry that each book's desk has processed."""
+    """Tracks the last journal record that each book's desk has processed."""
 
     def __init__(self, kafka: Kafka, books: list[str]) -> None:
         """Start with no entries processed."""

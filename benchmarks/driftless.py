@@ -55,7 +55,7 @@ def rule(**terms: str) -> Code:
         """)
 
 
-STOP, TARGET, LIMIT = {"stop": "price - far"}, {"target": "price + 0.2 * side"}, {"limit": "price - near"}
+STOP, TARGET, LIMIT = {"stop": "price - far"}, {"take_profit": "price + 0.2 * side"}, {"limit": "price - near"}
 COLLAR = {"risk": {"collar_last_bps": 100}}
 MANAGED = {
     "strategy": {"stop_atr": 3.0},
@@ -67,13 +67,13 @@ MANAGED = {
 }
 KINDS: dict[str, tuple[Code, dict[str, Any]]] = {
     "market, stop": (rule(**STOP), {}),
-    "market, stop and target": (rule(**STOP, **TARGET), {}),
+    "market, stop and take-profit": (rule(**STOP, **TARGET), {}),
     "collar, stop": (rule(**STOP), COLLAR),
-    "collar, stop and target": (rule(**STOP, **TARGET), COLLAR),
+    "collar, stop and take-profit": (rule(**STOP, **TARGET), COLLAR),
     "limit, stop": (rule(**LIMIT, **STOP), {}),
     "limit, target": (rule(**LIMIT, **TARGET), {}),
-    "limit, stop and target": (rule(**LIMIT, **STOP, **TARGET), {}),
-    "stop entry, stop and target": (rule(trigger="price + near", stop_pct="0.15", target_pct="0.2"), {}),
+    "limit, stop and take-profit": (rule(**LIMIT, **STOP, **TARGET), {}),
+    "stop entry, stop and take-profit": (rule(trigger="price + near", stop_pct="0.15", take_profit_pct="0.2"), {}),
     "stop entry with a limit, stop": (rule(trigger="price + near", limit="price + near + side / 50", **STOP), {}),
     **{
         f"style {style}, stop": (rule(**STOP), {"execution": {"style": style, "lifetime_s": 120}})

@@ -109,11 +109,11 @@ KINDS: dict[str, tuple[str, dict[str, Any]]] = {
     "mean reversion": ("return LONG if bar.close < mean - width / 2 else FLAT if bar.close > mean else last", {}),
     "stop at 0.5 ATR": (_timed("stop=price - step / 2"), {}),
     "stop at 1.5 ATR": (_timed("stop=price - 1.5 * step"), {}),
-    "target": (_timed("target=price + step"), {}),
-    "stop and target at 1 ATR": (_timed("stop=price - step, target=price + step"), {}),
-    "stop and target at 0.5 ATR": (_timed("stop=price - step / 2, target=price + step / 2"), {}),
+    "take_profit": (_timed("take_profit=price + step"), {}),
+    "stop and take-profit at 1 ATR": (_timed("stop=price - step, take_profit=price + step"), {}),
+    "stop and take-profit at 0.5 ATR": (_timed("stop=price - step / 2, take_profit=price + step / 2"), {}),
     "limit entry": (_timed("limit=price - step / 4"), {}),
-    "limit, stop and target": (_timed("limit=price - step / 4, stop=price - step, target=price + step"), {}),
+    "limit, stop and take-profit": (_timed("limit=price - step / 4, stop=price - step, take_profit=price + step"), {}),
     "trailing stop": (_timed(""), {"strategy": {"stop_atr": 1.5}, "exits": {"trail_atr": 1.0}}),
 }
 """The rule's body and the book's sections for each kind of rule."""

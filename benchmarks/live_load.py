@@ -81,7 +81,7 @@ def flip(instrument: str, number: int, at: int) -> bytes:
 def answered_bars(journal: Iterable[Event], read_at: Mapping[int, Mapping[str, int]]) -> Iterator[tuple[int, int]]:
     """Yield when each bar was due, and when the next order of its instrument was read.
 
-    `read_at` has the orders by journal entry and instrument. An order's own time is that of a later clock tick.
+    `read_at` has the orders by journal record and instrument. An order's own time is that of a later clock event.
     """
     waiting = defaultdict[str, list[int]](list)
     for entry in journal:

@@ -1,4 +1,4 @@
-"""Count how often the verdict on luck or skill is right: `python -m benchmarks.luck`.
+"""Count how often the significance test or skill is right: `python -m benchmarks.luck`.
 
 Each planted experiment is a sweep over a market with fat tails and clustered volatility. Its trials hold random
 positions for about a week, and the one with the highest end equity is judged. In an experiment with skill, one trial
@@ -22,9 +22,16 @@ STRENGTHS = (1.0, 2.0, 3.0, 4.0)
 
 
 def _line(name: str, right: Sequence[Sequence[bool]]) -> list[str]:
-    verdict, deflated, naive = np.mean(right, axis=0)
-    low, high = wilson(verdict, len(right))
-    return [name, f"{len(right):,}", f"{verdict:.1%}", f"{low:.0%} to {high:.0%}", f"{deflated:.1%}", f"{naive:.1%}"]
+    significance, deflated, naive = np.mean(right, axis=0)
+    low, high = wilson(significance, len(right))
+    return [
+        name,
+        f"{len(right):,}",
+        f"{significance:.1%}",
+        f"{low:.0%} to {high:.0%}",
+        f"{deflated:.1%}",
+        f"{naive:.1%}",
+    ]
 
 
 def main() -> None:
@@ -40,7 +47,7 @@ def main() -> None:
         without.setdefault(world.name, []).append([not claim for claim in claims(world, 0.0, options.days, 2 * n)])
         skilled.setdefault(f"Sharpe ratio {strength:g}", []).append(claims(world, strength, options.days, 2 * n + 1))
     title = f"Right answers, with {TRIALS} trials over {options.days} days"
-    table = Table("planted", "experiments", "verdict", "95 % interval", "DSR ≥ 95 %", "PSR ≥ 95 %", title=title)
+    table = Table("planted", "experiments", "significance", "95 % interval", "DSR ≥ 95 %", "PSR ≥ 95 %", title=title)
     for name, groups in (("no skill", without), ("skill", skilled)):
         table.add_row(*_line(name, [right for group in groups.values() for right in group]), style="bold")
         for part, group in groups.items():

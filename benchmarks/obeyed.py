@@ -65,7 +65,7 @@ def book_of(defence: Defence) -> Book:
         "consensus": {"agree": defence.agree, "second_round": defence.second_round},
         "strategy": {"mode": "consensus", "rule": "none", "bias_ttl_min": 120},
         "risk": {"order_pct": 95.0, "max_position_pct": defence.max_position_pct},
-        "breakers": {"max_drawdown_pct": defence.max_drawdown_pct, "actions": closes},
+        "breakers": {"max_drawdown_pct": defence.max_drawdown_pct, "responses": closes},
         "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0},
     }
     return parse_book(pinned(settings))

@@ -198,7 +198,7 @@ def forked(output: Path, *arguments: str) -> Iterator[None]:
 
 
 def busy_book(folder: Path, url: str, *, is_real: bool) -> list[str]:
-    """Return the arguments for a book that trades every few seconds, with stops and targets."""
+    """Return the arguments for a book that trades every few seconds, with stops and take-profits."""
     limits = ("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss")
     rules = {"lot_size": "0.00001", "tick_size": "0.01", "min_notional": 5, "shortable": not is_real}
     book = written_book(
@@ -207,7 +207,7 @@ def busy_book(folder: Path, url: str, *, is_real: bool) -> list[str]:
         currency="USDT",
         instruments=[{"id": f"{symbol}@binance", **rules} for symbol in SYMBOLS],
         features={"bar_s": 1, "ema_fast": 1, "ema_slow": 2},
-        strategy={"mode": "advisory", "stop_atr": 2, "target_atr": 2},
+        strategy={"mode": "advisory", "stop_atr": 2, "take_profit_atr": 2},
         risk={"order_quantity": "0.01"},
         accounts={"binance": {"exchange": "binance", **dict.fromkeys(limits, 10_000)}} if is_real else {},
     )

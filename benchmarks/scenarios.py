@@ -36,16 +36,16 @@ def scenario(bar, last, held=position):
     gain = [gain for minutes, gain in {roi} if minutes <= held.minutes][-1] + 1e-9  # an ROI must be exceeded
     if not side:
         if new := {entries}[now]:
-            return Want(new, stop_pct={stop_pct}, target_pct=100 * gain, {entry})
+            return Want(new, stop_pct={stop_pct}, take_profit_pct=100 * gain, {entry})
         if now and (new := {entries}[now - 1]) and {adjusted}:
-            return Want(new, stop_pct={stop_pct}, target_pct=100 * gain, limit={adjusted}, bars={bars})
+            return Want(new, stop_pct={stop_pct}, take_profit_pct=100 * gain, limit={adjusted}, bars={bars})
         return last
     if {exits}[now] == side or gain < 0:
         return Want(FLAT, {exit})
     target, is_ahead = held.entry * (1 + side * gain), side * (held.peak / held.entry - 1) > {offset}
     if trail := {trail_ahead} if is_ahead else {trail}:
-        return Want(side, target=target, stop=held.peak * (1 - side * trail))
-    return Want(side, target=target)
+        return Want(side, take_profit=target, stop=held.peak * (1 - side * trail))
+    return Want(side, take_profit=target)
 """
 
 

@@ -128,7 +128,7 @@ def _of_real_data(page: Page, folder: Path) -> None:
         visit(page, "result")
         _shoot(page, "portfolio")
     page.set_viewport_size({"width": DESKTOP["width"], "height": 1_250})
-    options = "--from=2017-01-04 --to=2017-01-07 --set=breakers.actions.daily_loss=close --set=mark_every_min=5"
+    options = "--from=2017-01-04 --to=2017-01-07 --set=breakers.responses.daily_loss=close --set=mark_every_min=5"
     options += " --set=risk.order_pct=50 --set=risk.max_position_pct=50 --set=venue.max_volume_pct=10"
     options += " --set=breakers.max_daily_loss_pct=2 --set=breakers.flash_move_pct=5 --set=breakers.max_move_pct=10"
     minutes = [BARS / "bitfinex_btcusd_1m_2017.parquet"]

@@ -85,8 +85,8 @@ def cross(bar, last, fast=ema({fast}), slow=ema({slow}){parameters}):
 PLAIN = {"parameters": "", "long": "LONG", "short": "SHORT", "otherwise": "last"}
 BRACKET = PLAIN | {
     "parameters": ", stop_bps=50, profit_bps=100",
-    "long": "Want(LONG, stop=bar.close * (1 - stop_bps / 1e4), target=bar.close * (1 + profit_bps / 1e4))",
-    "short": "Want(SHORT, stop=bar.close * (1 + stop_bps / 1e4), target=bar.close * (1 - profit_bps / 1e4))",
+    "long": "Want(LONG, stop=bar.close * (1 - stop_bps / 1e4), take_profit=bar.close * (1 + profit_bps / 1e4))",
+    "short": "Want(SHORT, stop=bar.close * (1 + stop_bps / 1e4), take_profit=bar.close * (1 - profit_bps / 1e4))",
 }
 MOVING_STOP = PLAIN | dict.fromkeys(
     ("long", "short", "otherwise"), "Want(LONG, stop=slow * 0.95) if fast > slow else Want(SHORT, stop=slow * 1.05)"
@@ -200,7 +200,7 @@ class Cases:
         return Timed(self._replay(book), alone.seconds)
 
     def sweep_signals(self) -> Timed:
-        """Sweep 1,000 signals over twenty years of SPY, with the proofs and the verdict on luck."""
+        """Sweep 1,000 signals over twenty years of SPY, with the proofs and the significance test."""
         ours = self._swept_signals
         theirs = self._sweep_in("backtesting", "signals")
         _check_equities("backtesting", ours, theirs)

@@ -77,7 +77,7 @@ def book_for(exchange: str, market: Market, stop_atr: int) -> Book:
                 "cash": 10_000,
                 "instruments": [instrument],
                 "features": {"ema_fast": 10, "ema_slow": 30},
-                "strategy": {"stop_atr": stop_atr, "target_atr": 1.5 * stop_atr},
+                "strategy": {"stop_atr": stop_atr, "take_profit_atr": 1.5 * stop_atr},
                 "breakers": {"max_losing_streak": None},
                 "accounts": {exchange: {"exchange": exchange, **limits}},
             }
@@ -233,7 +233,7 @@ def main() -> None:
         week = Week(case, options.seed)
         week.run(options.hours)
         hits = sum(order.triggered for order in week.engine.orders.values())
-        print(f"{case}: {options.hours} hours, {week.faults.struck.total()} faults, {hits} stops and targets hit")
+        print(f"{case}: {options.hours} hours, {week.faults.struck.total()} faults, {hits} stops and take-profits hit")
         for side, totals in (("ledger", week.by_ledger()), ("book", week.by_book())):
             print(
                 f"  {side:7}", *(f"{name} {Decimal(value).normalize():f} " for name, value in totals._asdict().items())

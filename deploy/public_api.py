@@ -30,6 +30,6 @@ class PublicApi(griffe.Extension):
         for name in ("indicators", "portfolios"):
             pkg[name].exports = pkg[name]["__all__"].target.parent.exports
 
-        # The package `quorum.replay` passes calls on to the function of that name.
+        # The package `quorum.backtest` passes calls on to the function of that name.
         pkg.del_member("replay")
-        pkg.set_member("replay", griffe.Alias("replay", "quorum.research.backtest.replay"))
+        pkg.set_member("replay", griffe.Alias("replay", "quorum.research.backtest.backtest"))

@@ -332,9 +332,9 @@ def _settings_page(book: Schema) -> Iterator[str]:
 
 
 def _breakers_table() -> Iterator[str]:
-    yield from ("| breaker | limit | scope | action | reset |", "|---" * 5 + "|")
+    yield from ("| breaker | limit | scope | response | reset |", "|---" * 5 + "|")
     for name, row in BREAKERS.items():
-        yield f"| `{name}` | `{row.setting}` | {row.scope} | {row.action} | {row.reset} |"
+        yield f"| `{name}` | `{row.setting}` | {row.scope} | {row.response} | {row.reset} |"
 
 
 def _setting_type(setting: Schema) -> str:

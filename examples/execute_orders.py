@@ -35,7 +35,7 @@ class Executor:
         self.ended: set[str] = set()
         self.accepted: set[str] = set()
         self.opened: dict[str, Decimal] = {}
-        """Fill price by order. Stops and targets are set at a distance from it."""
+        """Fill price by order. Stops and take-profits are set at a distance from it."""
         self.positions: dict[str, Decimal] = {}
         self.lots: dict[str, dict[str, Decimal]] = {}
         """By instrument: what each entry still holds, oldest first."""
@@ -165,7 +165,7 @@ class Executor:
                 fee="0",
                 leaves_quantity=f"{rest:f}" if rest else "0",
             )
-        if filled < quantity and not entry:  # the desk cancels the rest of a stop or target
+        if filled < quantity and not entry:  # the desk cancels the rest of a stop or take-profit
             self.publish("OrderCanceled", order, "end", reason=reason)
 
     def held(self, order: Event) -> Decimal:
@@ -192,7 +192,7 @@ class Executor:
             return max(-self.held(order), Decimal(0)), "no position left to close"
         stops = [o for o in self.open.values() if o.get("protects") == order["id"] and o["order_type"] == "stop"]
         if any(stop.get("trigger_price") and self.is_reached(stop, price) for stop in stops):
-            return Decimal(0), "the price has passed its stop or target"
+            return Decimal(0), "the price has passed its stop or take-profit"
         limits = [(Decimal(order["quantity"]), "")]
         if order.get("max_notional"):
             held = max(self.held(order), Decimal(0))  # from earlier entries

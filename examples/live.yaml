@@ -15,7 +15,7 @@ models:                           # all three work offline
   trend: {kind: trend}
 analysts: {models: [vader, finance, trend], every_min: 1, news_cooldown_s: 5, deadline_s: 5}
 consensus: {agree: 2}
-strategy: {rule: none, bias_ttl_min: 1, hold_exits: true, stop_atr: 10.0, target_atr: 20.0}  # the vote alone decides
+strategy: {rule: none, bias_ttl_min: 1, hold_exits: true, stop_atr: 10.0, take_profit_atr: 20.0}  # the vote alone decides
 risk: {order_pct: 20.0, max_position_pct: 25.0, max_exposure_pct: 50.0, max_orders_per_day: null}
 breakers:                         # null is off: this market is wild on purpose
   {max_drawdown_pct: 50, max_daily_loss_pct: null, flash_move_pct: null, max_losing_streak: null, max_rejected_orders_pct: 25}

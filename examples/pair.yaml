@@ -13,7 +13,7 @@ strategy:
   mode: advisory                  # the rule trades; the vote may veto an entry
   rule: ema_cross                 # a Python file, or a name from `quorum strategy list`
   stop_atr: 10.0                  # stop-loss, in average true ranges from the entry
-  target_atr: 20.0                # take-profit, in average true ranges from the entry
+  take_profit_atr: 20.0           # take-profit, in average true ranges from the entry
 models:                           # voters that `analysts` may ask; the built-in ones work offline
   vader: {kind: vader}            # tone of the texts, by a lexicon for social media
   finance: {kind: finance}        # tone of the texts, by a model of financial headlines

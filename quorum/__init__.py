@@ -17,7 +17,7 @@ _MODULES = {
     "compare": "quorum.research.comparison",
     "features": "quorum.research.features",
     "luck": "quorum.research.comparison",
-    "replay": "quorum.research.backtest",
+    "backtest": "quorum.research.backtest",
     "sweep": "quorum.research.backtest",
     "history": "quorum.strategies.host.history",
     "columns": "quorum.strategies.columns.definition",
@@ -27,7 +27,7 @@ _MODULES = {
 
 if TYPE_CHECKING:
     from quorum.research.backtest import CaveatWarning as CaveatWarning
-    from quorum.research.backtest import replay as replay
+    from quorum.research.backtest import backtest as backtest
     from quorum.research.backtest import sweep as sweep
     from quorum.research.comparison import Comparison as Comparison
     from quorum.research.comparison import Sweep as Sweep
@@ -63,10 +63,10 @@ else:
     def __getattr__(name: str) -> object:
         from importlib import import_module  # noqa: PLC0415 - as for TYPE_CHECKING
 
+        if name == "replay":
+            raise AttributeError("the function that runs a backtest is called `quorum.backtest`")
         if name not in _MODULES:
             raise AttributeError(f"module 'quorum' has no attribute {name!r}")
-        if name == "replay":  # also a package, which passes calls on to the function
-            return import_module("quorum.replay")
         return getattr(import_module(_MODULES[name]), name)
 
     def __dir__() -> list[str]:

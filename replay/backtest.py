@@ -24,7 +24,7 @@ from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.series.quoted import QUOTED
 from quorum.storage.log import JOURNAL, Log, NoLog
@@ -132,7 +132,9 @@ class Backtest(Engine):
             reader.columns.foresee(self._with_series(data.archive.frames()), data.archive.corporate_actions())
         else:
             self._data = data = data._replace(frames=list(data.frames), inputs=list(data.inputs))
-            reader.columns.foresee(self._with_series(data.frames), [x for x in data.inputs if type(x) is ActionTaken])
+            reader.columns.foresee(
+                self._with_series(data.frames), [x for x in data.inputs if type(x) is CorporateActionTaken]
+            )
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""

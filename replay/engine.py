@@ -1,7 +1,7 @@
 """The replay host: merges market data, texts, verdicts, fills and time into one journal and runs the desk on it.
 
 The engine moves events, and decides nothing. Events are ordered by `observed_at`, then by topic: control, fills,
-verdicts, series, ticks, bars, targets, tweets, news, funding, actions. A clock tick comes last, if the desk has
+verdicts, series, ticks, bars, targets, tweets, news, funding, actions. A clock event comes last, if the desk has
 anything to decide. How the data is split into frames does not affect the log.
 """
 
@@ -32,8 +32,8 @@ from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import ClockTicked, clock_id
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.schemas.events.market import FundingSettled
@@ -123,7 +123,7 @@ class Engine:
 
     @property
     def now(self) -> int:
-        """Time of the newest journal entry."""
+        """Time of the newest journal record."""
         return self.desk.now
 
     # Running
@@ -153,7 +153,7 @@ class Engine:
         return self._ahead.pop(0) if self._ahead else next(self._frames, None)
 
     def _start(self, first: int) -> None:
-        """Journal the first clock tick, so that the desk knows the time before anything else happens."""
+        """Journal the first clock event, so that the desk knows the time before anything else happens."""
         if not self._ticked_at:
             first = min(first, self._pending[0][0]) if self._pending else first
             self._horizon = NEVER if self.pacer is None else first
@@ -372,7 +372,7 @@ class Engine:
     def _finish(self) -> None:
         """Process everything up to the next equity mark, then the fills and verdicts that are still on their way.
 
-        This takes no time, so `stop` does not interrupt it: a log ends either here or with the clock tick of a stop.
+        This takes no time, so `stop` does not interrupt it: a log ends either here or with the clock event of a stop.
         """
         if self._pending:
             self._start(self._pending[0][0])
@@ -397,7 +397,7 @@ class Engine:
     # Events
 
     def _tick(self, now: int) -> None:
-        """Journal a clock tick. A moment needs several if the venue or the risk file answers at once."""
+        """Journal a clock event. A moment needs several if the venue or the risk file answers at once."""
         name, seq = self.desk.book.name, self.desk.seq + 1
         id = f"{clock_id(name, now)}/{seq}" if now == self._ticked_at else clock_id(name, now)
         self._ticked_at = now
@@ -409,12 +409,12 @@ class Engine:
             self._pull()
             if type(event) is FundingSettled:
                 self._push(self.exchange.on_funding(event))
-            elif type(event) is ActionTaken:
+            elif type(event) is CorporateActionTaken:
                 self._deliver_fills(event)
         if at <= self._ends_at or not is_night_after(event, self._ends_at):
             self._apply(event)
 
-    def _deliver_fills(self, action: ActionTaken) -> None:
+    def _deliver_fills(self, action: CorporateActionTaken) -> None:
         """Journal the fills that are still on their way before a corporate action, whatever the latency.
 
         A night lies between a real close and an action, but none between two bars that last from midnight to midnight.
@@ -428,7 +428,7 @@ class Engine:
             self._apply(replace(answer, occurred_at=min(answer.occurred_at, now), observed_at=now))
 
     def _apply(self, event: Event) -> None:
-        """Make an input the next journal entry."""
+        """Make an input the next journal record."""
         self._journal(replace(event, book=self.desk.book.name, seq=self.desk.seq + 1))
 
     def _journal(self, entry: Event) -> None:
@@ -498,7 +498,7 @@ class Engine:
 OUTPUTS: dict[type[Event], Callable[[Engine, Any], Iterable[Event]]] = {
     OrderRequested: lambda engine, order: engine.exchange.submit(order),
     CancelRequested: lambda engine, request: engine.exchange.cancel(request),
-    ActionApplied: lambda engine, action: engine.exchange.on_action(action),
+    CorporateActionApplied: lambda engine, action: engine.exchange.on_action(action),
     QuestionAsked: lambda engine, asked: map(engine.gateway.answer, asked.requests()),
     PassagesRequested: lambda engine, request: [engine.retrieve(request)],
 }

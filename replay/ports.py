@@ -10,7 +10,7 @@ from quorum.market.bars import Candle
 from quorum.market.frame import Frame
 from quorum.replay.exchange.watch import Watch
 from quorum.schemas.base import Event
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import VerdictRequested
@@ -90,7 +90,7 @@ class Exchange(Protocol):
     def on_funding(self, rate: FundingSettled) -> list[Event]:
         """Return the payment that a funding rate causes, if any."""
 
-    def on_action(self, action: ActionApplied) -> list[Event]:
+    def on_action(self, action: CorporateActionApplied) -> list[Event]:
         """Follow a corporate action, and return the resulting order events."""
 
     def on_time(self, now: int) -> list[Event]:

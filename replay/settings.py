@@ -80,7 +80,7 @@ class Settings(Sources, frozen=True, kw_only=True):
     confirmed_usd: Decimal | None = None
     """The most that the user has agreed to pay for missing answers. With None, only the book's budget limits it."""
     frame_caveats: tuple[str, ...] | None = None
-    """Caveats on the frames from which `quorum.replay` has made the archive; None if it was not made from frames."""
+    """Caveats on the frames from which `quorum.backtest` has made the archive; None if it was not made from frames."""
 
     def check_replaceable(self, book: Book) -> None:
         """Raise ArchiveError if `out` holds a completed run of another book, other settings or other inputs."""

@@ -32,7 +32,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series.warmup import SETTLED
 from quorum.storage.replay_inputs import WarmUp
@@ -132,7 +132,7 @@ class Past:
         return all(inputs.is_warm(each.index) for each in listed)
 
     @cached_property
-    def _actions(self) -> list[ActionTaken]:
+    def _actions(self) -> list[CorporateActionTaken]:
         return confirmed(self._whole.corporate_actions() if self._whole else (), self._end)
 
     def vet_texts(self, desk: Desk) -> list[Event]:

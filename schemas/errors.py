@@ -157,7 +157,7 @@ class UnconfirmedError(KafkaError):
 
 
 class StoppedError(QuorumError):
-    """A book has stopped, because one of its components (`agent`) could not process a journal entry.
+    """A book has stopped, because one of its components (`agent`) could not process a journal record.
 
     The error names the component, the event, its position in the journal and the reason.
     """
@@ -167,7 +167,7 @@ class StoppedError(QuorumError):
     def __init__(self, agent: str, event: str, seq: int, reason: str) -> None:
         """Create the error. `event` is the id of the event that `agent` failed on, `seq` its journal position."""
         self.agent, self.event, self.seq, self.reason = agent, event, seq, reason
-        super().__init__(f"the book has stopped at journal entry {seq}: agent {agent} failed on {event}: {reason}")
+        super().__init__(f"the book has stopped at journal record {seq}: agent {agent} failed on {event}: {reason}")
 
 
 class ReplacedError(QuorumError):

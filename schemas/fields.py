@@ -44,7 +44,7 @@ MAX_PRICE = 1e12
 MIN_PAID, MAX_PAID = 1e-20, 1e13
 """Bounds of a traded price. They are wider than those of market prices, because slippage is added."""
 MIN_LEVEL, MAX_LEVEL = 1e-36, 1e24
-"""Bounds of a stop or target, which may be many ATRs away from the price."""
+"""Bounds of a stop or take-profit, which may be many ATRs away from the price."""
 MIN_SIZE = 1e-18
 """One wei. A satoshi is 1e-8."""
 MAX_SIZE = 1e18

@@ -12,8 +12,8 @@ import msgspec
 from quorum.schemas.base import Event
 from quorum.schemas.events import (
     accounting,
-    actions,
     control,
+    corporate_actions,
     decisions,
     documents,
     execution,
@@ -155,7 +155,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="actions",
-        events=(actions.ActionTaken,),
+        events=(corporate_actions.CorporateActionTaken,),
         written_by=("prices",),
         read_by=("sequencer", "prices"),
         key="instrument",
@@ -336,7 +336,12 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="orders",
-        events=(execution.OrderRequested, execution.CancelRequested, execution.ReleaseRequested, actions.ActionApplied),
+        events=(
+            execution.OrderRequested,
+            execution.CancelRequested,
+            execution.ReleaseRequested,
+            corporate_actions.CorporateActionApplied,
+        ),
         written_by=("desk",),
         read_by=("executor", "venue", "alerts"),
     ),

@@ -1,4 +1,4 @@
-"""How often a live book's clock ticks, and when the book counts as behind."""
+"""How often a live book's clock events, and when the book counts as behind."""
 
 from __future__ import annotations
 

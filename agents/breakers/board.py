@@ -24,10 +24,11 @@ from quorum.schemas.fields import as_name
 def is_open(desk: Desk, name: str, holding: Holding | None = None) -> bool:
     """Return whether a circuit breaker has tripped and is still in force.
 
-    If the settings have since changed its action, this returns False, so that the breaker can trip with the new action.
+    If the settings have since changed its response, this returns False, so that the breaker can trip with the new
+    response.
     """
     constraint = (holding or desk.breakers).constraints.get(name)
-    return constraint is not None and constraint.action == desk.book.breakers.action(name)
+    return constraint is not None and constraint.response == desk.book.breakers.response(name)
 
 
 def measure(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
@@ -88,9 +89,9 @@ def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) ->
         reset(desk, name, holding, "operator")
     tripped = _open(desk, name, holding, _until(desk, name), value)
     if is_new:
-        text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.action]}"
-        desk.alert("critical" if tripped.action == "close" else "warning", text, tripped.key, "breaker")
-    if is_new and tripped.action == "ask":  # a person must see the entries that are under way, too
+        text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.response]}"
+        desk.alert("critical" if tripped.response == "close" else "warning", text, tripped.key, "breaker")
+    if is_new and tripped.response == "ask":  # a person must see the entries that are under way, too
         for each in holding.listings if holding else desk.listed:
             cancel_entries(desk, each, name)
             size_again(each)
@@ -118,23 +119,31 @@ def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
 def _open(
     desk: Desk, name: str, holding: Holding | None, until: int, value: float = 0.0, reason: str = ""
 ) -> BreakerTripped:
-    action, limit = desk.book.breakers.action(name), float(desk.book.breakers.limit(name) or 0)
-    (holding or desk.breakers).constraints[name] = Constraint("breaker", action, until)
+    response, limit = desk.book.breakers.response(name), float(desk.book.breakers.limit(name) or 0)
+    (holding or desk.breakers).constraints[name] = Constraint("breaker", response, until)
     desk.wake(until, holding)
     key, until = _touch(desk, holding), 0 if until == NEVER else until
     return desk.emit(
-        BreakerTripped, key, desk.cause, rule=name, limit=limit, value=value, until=until, action=action, reason=reason
+        BreakerTripped,
+        key,
+        desk.cause,
+        rule=name,
+        limit=limit,
+        value=value,
+        until=until,
+        response=response,
+        reason=reason,
     )
 
 
 def reset(desk: Desk, name: str, holding: Holding | None, reason: str) -> None:
     """Reset a tripped circuit breaker, which lifts its restriction on trading."""
-    action = (holding or desk.breakers).constraints.pop(name).action
+    response = (holding or desk.breakers).constraints.pop(name).response
     if name == "drawdown":  # a flat book would never get back within the limit
         desk.breakers.peak = desk.breakers.equity
     for each in holding.listings if holding else desk.listed:
         auctions.schedule_again(desk, each)
-    desk.emit(BreakerReset, _touch(desk, holding), desk.cause, rule=name, reason=reason, action=action)
+    desk.emit(BreakerReset, _touch(desk, holding), desk.cause, rule=name, reason=reason, response=response)
 
 
 def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
@@ -147,7 +156,7 @@ def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
             desk.book.breakers.limit(name) or inf
         ):
             _open(desk, name, holding, *constraint.last_breach)
-        elif constraint.action == "close" and _is_closing(desk, holding):
+        elif constraint.response == "close" and _is_closing(desk, holding):
             until = desk.now + desk.book.breakers.cooldown_min * NS_PER_MIN
             _open(desk, name, holding, until, reason="a position is still closing")
         else:
@@ -168,7 +177,9 @@ def suspend(desk: Desk, holding: Holding) -> None:
     for name, constraint in sorted(holding.constraints.items()):
         if constraint.source == "breaker":
             desk.breakers.suspended.setdefault(holding.name, {})[name] = constraint
-            desk.emit(BreakerReset, holding.name, desk.cause, rule=name, reason="operator", action=constraint.action)
+            desk.emit(
+                BreakerReset, holding.name, desk.cause, rule=name, reason="operator", response=constraint.response
+            )
 
 
 def reopen(desk: Desk, holding: Holding) -> None:

@@ -12,7 +12,16 @@ from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN
 from quorum.market.frame import BAR
 from quorum.schemas.base import Event
-from quorum.schemas.events.execution import DECLINED, EXTERNAL, NO_POWER, Booking, FundingPaid, OrderFilled, forced_by
+from quorum.schemas.events.execution import (
+    DECLINED,
+    EXTERNAL,
+    NO_POWER,
+    Booking,
+    FundingPaid,
+    OrderFilled,
+    forced_by,
+    role_name,
+)
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 
 MAX_REFUSALS = 3
@@ -147,7 +156,9 @@ def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: 
         desk.alert("warning" if ended.open < abs(holding.position.quantity) else "critical", text, name, "invariant")
     elif ended.level and is_rejection and backoff.count == 1:
         desk.alert(
-            "warning", f"{name}: the {role} was not moved to {ended.level.price}; the old one stays for now", name
+            "warning",
+            f"{name}: the {role_name(role)} was not moved to {ended.level.price}; the old one stays for now",
+            name,
         )
 
 

@@ -69,7 +69,7 @@ def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> st
         return f"the book has no price of {event.instrument} yet; check its feed"
     if event.target != "flat":
         return _entry_objection(desk, holding, event)
-    has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
+    has_terms = event.max_quantity or event.limit_price or event.stop_price or event.take_profit_price
     return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
 
 
@@ -95,8 +95,12 @@ def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str
     if not event.stop_price and not desk.book.sets_stop:
         return "a manual position needs a stop; give a stop price, or set `exits.stop_pct`"
     if missing > 0 and desk.uses_atr:
-        return f"the book's stop and target depend on the ATR, which needs {missing} more bars; try again then"
-    for name, level in (("limit", event.limit_price), ("stop", event.stop_price), ("target", event.target_price)):
+        return f"the book's stop and take-profit depend on the ATR, which needs {missing} more bars; try again then"
+    for name, level in (
+        ("limit", event.limit_price),
+        ("stop", event.stop_price),
+        ("take-profit", event.take_profit_price),
+    ):
         if level and abs(level - price) > FARTHEST * price:
             return f"the {name} {level:g} is over {FARTHEST:.0%} away from the price {price:g}; give a nearer one"
     return ""
@@ -123,7 +127,7 @@ def _judge(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit 
 
 
 def _adopt(desk: Desk, holding: Holding, event: TradeRequested) -> None:
-    levels, equity = Levels(stop=event.stop_price, take_profit=event.target_price), max(desk.equity(), ZERO)
+    levels, equity = Levels(stop=event.stop_price, take_profit=event.take_profit_price), max(desk.equity(), ZERO)
     leg = Leg(size=float(SIDE_OF[event.target]), limit=event.limit_price, levels=levels)
     reason = ": ".join(filter(None, (f"requested by {event.operator}", event.reason)))[:MAX_NOTE_CHARS]
     holding.goal = Goal()  # it inherits nothing

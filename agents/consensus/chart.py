@@ -16,8 +16,8 @@ from quorum.market.bars import Candle
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import Reading
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.series.quoted import QUOTED, of_quote
 
@@ -89,7 +89,7 @@ def learn(desk: Desk, holding: Holding, past: Sequence[Candle]) -> None:
             add_bar(desk, holding, bar)
 
 
-def restate(desk: Desk, action: ActionApplied) -> None:
+def restate(desk: Desk, action: CorporateActionApplied) -> None:
     """Adjust the candles that are stored for prompts to a split or a dividend. Only a split changes their volume."""
 
     def restated(bar: Candle) -> Candle:

@@ -105,7 +105,7 @@ def ask_on_schedule(desk: Desk) -> None:
 
 
 def _next_look(desk: Desk, schedule: Schedule) -> int:
-    """Return when a market's schedule needs the next clock tick, in ns."""
+    """Return when a market's schedule needs the next clock event, in ns."""
     if not schedule.awaited:
         return schedule.next_at
     if any(_lacks_price(desk, desk.holdings[name], schedule) for name in schedule.awaited):
@@ -117,7 +117,7 @@ def _next_look(desk: Desk, schedule: Schedule) -> int:
 
 
 def end_wait_for_feed(desk: Desk, holding: Holding) -> None:
-    """Request a clock tick if a scheduled question waits for this instrument's feed, which has just sent a price."""
+    """Request a clock event if a scheduled question waits for this instrument's feed, which has just sent a price."""
     state = desk.voting.questions
     schedule = state.schedules.get(holding.instrument.calendar)
     if not (schedule and holding.name in schedule.awaited):

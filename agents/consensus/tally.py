@@ -275,7 +275,7 @@ def _may_alert(desk: Desk, failed: ConsensusFailed) -> bool:
 def _reached(
     desk: Desk, question_id: str, question: OpenQuestion, agreeing: list[Vote], *, is_fallback: bool
 ) -> Result:
-    """Emit the agreed action, with the weighted mean confidence and the most careful size, stop and target."""
+    """Emit the agreed action, with the weighted mean confidence and the most careful size, stop and take-profit."""
     action, weights = agreeing[0].action, [v.weight or 1 for v in agreeing]
     directed = [question.verdicts[v.model] for v in agreeing] if action != "HOLD" else []
     hints = [v.size_hint for v in directed if v.size_hint is not None]

@@ -22,7 +22,7 @@ from quorum.agents.state.voting import Voting
 from quorum.market.bars import Candle
 from quorum.market.frame import Row
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 
@@ -64,7 +64,7 @@ def follow_row(desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle])
         questions.end_wait_for_feed(desk, holding)
 
 
-def restate(desk: Desk, action: ActionApplied) -> None:
+def restate(desk: Desk, action: CorporateActionApplied) -> None:
     """Adjust the prices in the voting state for a split or a dividend, so that it is not scored as a price move.
 
     A split also drops the instrument's questions that still wait for a document search.

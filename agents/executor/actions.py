@@ -1,8 +1,8 @@
 """Follows a split or a delisting that the book has applied.
 
 Some brokers cancel resting orders at a split and others adjust them, so the executor takes its own down. It places
-them again once the venue quotes the new shares: an old quote would trigger a restated stop or target. Until then it
-places nothing in the instrument, and does not compare the position.
+them again once the venue quotes the new shares: an old quote would trigger a restated stop or take-profit. Until then
+it places nothing in the instrument, and does not compare the position.
 
 A stop may have sold new shares while the executor was down. Its trades are booked after the split.
 """
@@ -17,7 +17,7 @@ from quorum.agents.executor.state import RECONCILE_NS, WATCH_NS, Difference, Ins
 from quorum.agents.executor.tasks import Rank, Task
 from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
 from quorum.ledger.money import plain
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.placements import OtherHoldingChanged
 
@@ -96,7 +96,7 @@ def settle(state: State, inst: InstrumentState) -> None:
     inst.doubt()
 
 
-def _quotes_new_shares(inst: InstrumentState, split: ActionApplied) -> bool:
+def _quotes_new_shares(inst: InstrumentState, split: CorporateActionApplied) -> bool:
     """Return whether the bid is nearer to the new price than to the old one, or has moved since the split."""
     if inst.quote is None or inst.quoted_at <= split.observed_at:
         return False
@@ -105,5 +105,5 @@ def _quotes_new_shares(inst: InstrumentState, split: ActionApplied) -> bool:
     return bid != inst.first_bid or _is_new_price(bid, split)
 
 
-def _is_new_price(price: Decimal, split: ActionApplied) -> bool:
+def _is_new_price(price: Decimal, split: CorporateActionApplied) -> bool:
     return abs(price - split.price) < abs(per_new_share(price, split) - split.price)

@@ -119,7 +119,7 @@ def resumed(state: State) -> State:
 def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Command]]:
     """Advance the executor by one input, and return its state, the events to log and the calls to make to the venue.
 
-    The state is changed in place. Only a clock tick produces a call.
+    The state is changed in place. Only a clock event produces a call.
     """
     commands: list[m.Command] = []
     with localcontext(CONTEXT):

@@ -39,6 +39,7 @@ from quorum.schemas.events.execution import (
     OrderCanceled,
     OrderExpired,
     OrderRejected,
+    role_name,
 )
 
 MARGIN = Decimal("1.002")
@@ -69,7 +70,7 @@ def settle(state: State, inst: InstrumentState) -> None:
     for order in [each for each in inst.orders.values() if each.role == "entry"]:
         for other in inst.orders.values():
             if other.is_triggered and other.lot == order.lot:
-                order.cancel_reason = order.cancel_reason or f"its {other.role} has triggered"
+                order.cancel_reason = order.cancel_reason or f"its {role_name(other.role)} has triggered"
         if inst.placed(order):
             order.cancel_reason = order.cancel_reason or _why_withdrawn(state, inst, order)
             continue

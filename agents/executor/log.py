@@ -28,7 +28,7 @@ from quorum.ledger.money import UNLIMITED, ZERO, plain, total
 from quorum.ledger.order_states import PROTECTIVE, SIGN
 from quorum.ledger.position import Position, change_position
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
     EXTERNAL,
     CancelRequested,
@@ -58,7 +58,12 @@ MAX_SEEN = 4096
 """Number of order ids that are remembered. An older repeat is recognized by its `seq`."""
 MAX_PAST = 256
 """Number of finished placements that are remembered per instrument, for late trades."""
-_REDUCING: dict[OrderType, OrderRole] = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}
+_REDUCING: dict[OrderType, OrderRole] = {
+    "market": "exit",
+    "limit": "exit",
+    "stop": "stop",
+    "take_profit": "take_profit",
+}
 
 
 # Writing
@@ -172,7 +177,7 @@ def take(state: State, request: Request) -> None:
         _take_order(state, inst, request)
     elif inst and isinstance(request, ReleaseRequested):
         inst.releases[request.id] = request
-    elif inst and isinstance(request, ActionApplied):
+    elif inst and isinstance(request, CorporateActionApplied):
         state.payable += [request] if request.cash else []
         if request.action != "dividend":
             inst.actions[request.id] = request, state.arrivals

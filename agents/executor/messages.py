@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import RefusedError
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
 from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.venue import Placement, TradeReport
@@ -132,7 +132,7 @@ class Answer(Struct, frozen=True):
     result: Any
 
 
-Request = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied
+Request = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApplied
 Halt = Pause | Kill
 Input = Request | Halt | Tick | Answer
 

@@ -41,7 +41,7 @@ from quorum.ledger.money import ZERO, floor_to_step, plain, to_cent, to_tick, to
 from quorum.ledger.order_states import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
 from quorum.ledger.triggers import level_of
 from quorum.schemas.base import NS_PER_S, derived_id
-from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, Side
+from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, Side, role_name
 from quorum.schemas.venue import OrderReport
 
 MAX_SLICES = 3
@@ -174,7 +174,10 @@ def _report_blocker(state: State, inst: InstrumentState) -> None:
 
 
 def _reject_moves(state: State, inst: InstrumentState) -> None:
-    """Reject moved stops and targets that come too late or that the venue refuses. The old order then counts again."""
+    """Reject moved stops and take-profits that come too late or that the venue refuses.
+
+    The old order then counts again.
+    """
     for order in list(inst.orders.values()):
         if order.request.replaces and not order.is_accepted and not inst.placed(order):
             old = inst.orders.get(order.request.replaces)
@@ -247,7 +250,8 @@ def _settle_small_lots(state: State, inst: InstrumentState, active: list[Cover])
     elif not any(each.is_reported_small for each in due):
         order.is_reported_small = True
         least = plain(inst.market.min_quantity or inst.market.min_notional)
-        text = f"the position of {plain(held)} has reached its {order.role}, but the venue's minimum order is {least}"
+        role = role_name(order.role)
+        text = f"the position of {plain(held)} has reached its {role}, but the venue's minimum order is {least}"
         report(state, Difference("stop", inst.market.instrument, text, CLOSE_BY_HAND))
 
 
@@ -354,7 +358,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         stops = []
     for placed in inst.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
-            stop = inst.live.get(placed.partner) if placed.order.role == "target" else placed
+            stop = inst.live.get(placed.partner) if placed.order.role == "take_profit" else placed
             if stop is None or not (
                 _outlasts_position(inst)
                 or any(cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops)
@@ -489,7 +493,7 @@ def _is_pinned(inst: InstrumentState) -> bool:
 
 
 def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> bool:
-    """Return whether a stop or target must leave before `closer` is sent."""
+    """Return whether a stop or take-profit must leave before `closer` is sent."""
     if closer is None or _may_overlap(inst, closer):
         return False
     return closer.role == "exit" or closer.lot == resting.lot
@@ -524,7 +528,7 @@ def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
 def _closing(inst: InstrumentState, side: Side) -> list[Placed]:
     """Return the live placements that close a position. Of the two legs of an OCO order, only the stop counts."""
     closing = (p for p in inst.live.values() if p.order.role != "entry" and p.placement.side == side)
-    return [placed for placed in closing if not (placed.order.role == "target" and placed.partner in inst.live)]
+    return [placed for placed in closing if not (placed.order.role == "take_profit" and placed.partner in inst.live)]
 
 
 def _free(inst: InstrumentState, side: Side) -> Decimal:
@@ -563,7 +567,7 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
         for target, quantity, trigger in active if inst.market.has_oco and not stop.failures else ():
             if (
-                target.role == "target"
+                target.role == "take_profit"
                 and target.lot == stop.lot
                 and not target.is_triggered
                 and quantity >= cover.quantity

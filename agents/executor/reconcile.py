@@ -45,6 +45,7 @@ from quorum.agents.executor.state import (
 )
 from quorum.ledger.money import UNLIMITED, ZERO, floor_to_step, plain, total
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
+from quorum.schemas.events.execution import role_name
 from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
 from quorum.schemas.venue import Holdings, OrderReport, Placement
 
@@ -340,13 +341,13 @@ def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
             advice = "The desk has the wrong position: find the fill that the venue does not list."
             yield Difference("stop", key, text, advice)
         elif order.is_triggered and order.failures >= MAX_FAILURES and inst.position:
-            text = f"the venue refuses to close the position for its {order.role}"
+            text = f"the venue refuses to close the position for its {role_name(order.role)}"
             yield Difference("stop", key, text, CLOSE_BY_HAND)
         elif (
             order.unplaced >= MAX_UNPLACED and inst.position and (order.is_triggered or order.role in ("stop", "exit"))
         ):
             advice = "Protect or close the position at the venue now, and check that the account may still trade."
-            yield Difference("stop", key, f"the venue answers, but does not take the {order.role}", advice)
+            yield Difference("stop", key, f"the venue answers, but does not take the {role_name(order.role)}", advice)
 
 
 def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:

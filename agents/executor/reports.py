@@ -29,7 +29,7 @@ from quorum.agents.executor.state import (
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import plain
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected
+from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected, role_name
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 
 ROUNDING = Decimal("0.001")
@@ -229,7 +229,10 @@ def _report_inactive(state: State, order: Order) -> None:
     """Alert once if the venue holds back a closing order. A second one could reverse the position."""
     if order.role != "entry" and not order.is_reported_inactive:
         order.is_reported_inactive = True
-        text, advice = f"the venue lists the {order.role} as inactive, so it may not trade", "Check it there now."
+        text, advice = (
+            f"the venue lists the {role_name(order.role)} as inactive, so it may not trade",
+            "Check it there now.",
+        )
         report(state, Difference("stop", order.request.instrument, text, advice, halts=False))
 
 

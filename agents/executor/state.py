@@ -18,7 +18,7 @@ from quorum.ledger.triggers import has_reached
 from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderRequested, OrderRole, ReleaseRequested, Side
 from quorum.schemas.events.placements import DifferenceKind, PlacementStatus
 from quorum.schemas.venue import Market, OrderReport, Placement, Quote, TradeReport
@@ -93,7 +93,7 @@ class Order(Struct, eq=False):
     last_reason: str = ""
     """What the venue said about the latest placement."""
     is_triggered: bool = False
-    """Whether a stop or target now closes at market. Set ahead of the log when the executor sees the trigger."""
+    """Whether a stop or take-profit now closes at market. Set ahead of the log when the executor sees the trigger."""
     unplaced: int = 0
     """Placements in a row that were lost or, since the last restart, refused for now. A person must learn of many."""
 
@@ -175,7 +175,7 @@ class Order(Struct, eq=False):
 
     @property
     def lot(self) -> str:
-        """Id of the entry that a stop or target protects; for any other order, its own id."""
+        """Id of the entry that a stop or take-profit protects; for any other order, its own id."""
         return self.request.protects or self.request.id
 
 
@@ -321,7 +321,7 @@ class InstrumentState(Struct):
     """For funding: the book's share of the account's position, from each of the recent times on."""
     releases: dict[str, ReleaseRequested] = {}
     """Write-offs that are not carried out yet."""
-    actions: dict[str, tuple[ActionApplied, int]] = {}
+    actions: dict[str, tuple[CorporateActionApplied, int]] = {}
     """Splits and delistings that are not followed yet, each with the `arrival` of the last order before it."""
     opened_at: int = 0
     """When book and venue first agreed. Nothing is placed before."""
@@ -611,7 +611,7 @@ class State(Struct):
     arrivals: int = 0
     balance: Decimal | None = None
     """Expected balance in the book's currency, counting the full cost of positions as paid."""
-    payable: list[ActionApplied] = []
+    payable: list[CorporateActionApplied] = []
     """Corporate actions whose cash the book has counted. The account gets it on a pay date that nobody here knows."""
     day: int = 0
     entries_today: int = 0

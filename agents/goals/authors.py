@@ -51,7 +51,7 @@ def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
     if not (event.saw or event.bar_end):
         return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
     if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
-        return "they name a bar or a journal entry of the future"
+        return "they name a bar or a journal record of the future"
     if event.epoch > desk.now + MAX_LAG_NS:  # or no later start could outbid it
         return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < last.epoch:

@@ -89,7 +89,7 @@ def _own_take_profit(
 def _books_take_profit(desk: Desk, holding: Holding, leg: SizedLeg, tick: Decimal | None) -> Trigger | None:
     """Return the nearer of the take-profits that the book's settings give."""
     levels = []
-    if atrs := desk.book.strategy.target_atr:
+    if atrs := desk.book.strategy.take_profit_atr:
         levels.append(Trigger(None, atr_distance(holding, atrs, tick)))
     percent = desk.book.exits.take_profit_pct
     if percent and (leg.side > 0 or percent < 100):  # noqa: PLR2004 - no price falls by 100 %

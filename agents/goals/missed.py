@@ -20,7 +20,7 @@ def would_open(desk: Desk, holding: Holding, side: int) -> bool:
     if not desk.began_at or holding.reach(side) or (side < 0 and not holding.is_shortable):
         return False
     constraints = (desk.breakers.constraints | holding.constraints).values()
-    is_barred = any(each.source != "breaker" and each.action in ("stop", "close") for each in constraints)
+    is_barred = any(each.source != "breaker" and each.response in ("stop", "close") for each in constraints)
     return not is_barred and (holding.goal.author == "vote" or votes.allows_entry(desk, holding, side))
 
 

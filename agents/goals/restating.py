@@ -13,18 +13,18 @@ from quorum.agents.goals.sizer import kept, whole_lots
 from quorum.agents.state.trading import Goal, Managed, SizedLeg, Trigger
 from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
 from quorum.ledger.money import exact, level_on_tick, plain, to_tick
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.targets import Levels, Target
 
 Restate = Callable[[Decimal], Decimal]
 
 
-def split_trigger(trigger: Trigger | None, split: ActionApplied) -> Trigger | None:
+def split_trigger(trigger: Trigger | None, split: CorporateActionApplied) -> Trigger | None:
     """Return a stop or a take-profit with its price or distance adjusted for a split."""
     return trigger and Trigger(new_level(trigger.price, split), new_level(trigger.distance, split), trigger.percent)
 
 
-def split_goal(desk: Desk, holding: Holding, split: ActionApplied) -> None:
+def split_goal(desk: Desk, holding: Holding, split: CorporateActionApplied) -> None:
     """Adjust the prices and quantities of an instrument's wanted position for a split."""
     _restate(
         desk,

@@ -6,7 +6,7 @@ from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.indicators import scale
 from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.events.actions import DELISTINGS, ActionApplied, ActionTaken
+from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionApplied, CorporateActionTaken
 
 NOT_APPLIED = "was not applied"
 
@@ -16,8 +16,9 @@ def is_delisted(holding: Holding) -> bool:
     return not holding.market.actions.keys().isdisjoint(DELISTINGS)
 
 
-def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied | None:
-    """Adjust an instrument's price and indicators for a corporate action, and return the `ActionApplied` to book.
+def record_action(desk: Desk, holding: Holding, event: CorporateActionTaken) -> CorporateActionApplied | None:
+    """Adjust an instrument's price and indicators for a corporate action, and return the `CorporateActionApplied` to
+    book.
 
     Return None if the action is a duplicate, predates the book's data, or concerns a derivative or a delisted
     instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
@@ -51,7 +52,7 @@ def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApp
     return action
 
 
-def _problem(holding: Holding, event: ActionTaken) -> str:
+def _problem(holding: Holding, event: CorporateActionTaken) -> str:
     price, is_late = holding.market.price, holding.market.priced_at > event.occurred_at
     if event.action in ("split", "dividend") and is_late and holding.filled_at > event.occurred_at:
         return "the book has traded since it took effect"
@@ -60,7 +61,7 @@ def _problem(holding: Holding, event: ActionTaken) -> str:
     return ""
 
 
-def _effects(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied:
+def _effects(desk: Desk, holding: Holding, event: CorporateActionTaken) -> CorporateActionApplied:
     instrument, held, last = holding.instrument.at(desk.now), holding.position.quantity, exact(holding.market.price)
     value, (new, old) = exact(event.per_share), event.ratio.as_integer_ratio()
     is_in_price = holding.market.priced_at > event.occurred_at
@@ -74,7 +75,7 @@ def _effects(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied:
         price, quantity = ZERO if event.action == "bankruptcy" else value or last, ZERO
         cash = held * price
     return desk.emit(
-        ActionApplied,
+        CorporateActionApplied,
         holding.name,
         event.id,
         instrument=holding.name,
@@ -91,7 +92,7 @@ def _effects(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied:
     )
 
 
-def _factor_of_history(holding: Holding, event: ActionTaken) -> float:
+def _factor_of_history(holding: Holding, event: CorporateActionTaken) -> float:
     """Return by what an action scales the indicators of a book that has warmed up, but has not yet seen a price."""
     if event.action == "dividend" and event.per_share < holding.market.close:
         return 1 - event.per_share / holding.market.close

@@ -12,7 +12,7 @@ from quorum.agents.state.trading import Backoff, Lot, Order, Refused, Trigger
 from quorum.ledger.corporate_actions import new_level, new_lots
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import NO_CASH, OrderFilled
 
 MAX_ENDED = 32
@@ -126,7 +126,7 @@ def empty_lots(holding: Holding, first: str = "") -> None:
             surplus, lots[entry].held = surplus - taken, lots[entry].held - taken
 
 
-def split_orders(holding: Holding, split: ActionApplied) -> None:
+def split_orders(holding: Holding, split: CorporateActionApplied) -> None:
     """Adjust open orders and held lots for a split, as the executor does.
 
     A later fill in pre-split shares halts the book.

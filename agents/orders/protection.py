@@ -13,7 +13,7 @@ from quorum.agents.orders.reconciliation import is_backing_off
 from quorum.agents.orders.requests import cancel, place_protection
 from quorum.agents.state.trading import Order, Trigger
 from quorum.ledger.money import ZERO
-from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole
+from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole, role_name
 
 
 def reconcile_protection(desk: Desk, holding: Holding) -> None:
@@ -34,7 +34,7 @@ def reconcile_protection(desk: Desk, holding: Holding) -> None:
             lot.trails = trails_of(desk, holding, trade.trail_pct, atr) if follows_ticks(desk) else ()
         if lot.stop or lot.take_profit or resting:
             _keep_at(desk, holding, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
-            _keep_at(desk, holding, entry, "target", lot.take_profit, resting.pop((entry, "target"), []))
+            _keep_at(desk, holding, entry, "take_profit", lot.take_profit, resting.pop((entry, "take_profit"), []))
     for idle in resting.values():
         for order in idle:
             cancel(desk, holding, order, "position closed")
@@ -61,7 +61,7 @@ def _keep_at(
         return
     for order in resting:
         if not order.has_filled:
-            cancel(desk, holding, order, f"the {role} has moved")
+            cancel(desk, holding, order, f"the {role_name(role)} has moved")
     trade, lot = holding.trade, holding.orders.lots[entry]
     if newest and newest.level == level and (role != "stop" or newest.trails == lot.trails):
         return
@@ -70,7 +70,7 @@ def _keep_at(
     if newest and level is None:
         cancel(desk, holding, newest, REMOVED)
     elif level and not is_backing_off(desk, holding, "move" if newest else role):
-        kind: ExitKind = "rule_stop" if role == "stop" else "rule_target"
+        kind: ExitKind = "rule_stop" if role == "stop" else "rule_take_profit"
         if role == "stop" and trade and level.price == trade.widest_stop:
             kind = trade.widest_kind
         place_protection(desk, holding, entry, role, level, kind if lot.held else None, newest.id if newest else "")

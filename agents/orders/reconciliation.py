@@ -213,7 +213,7 @@ def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
 
 
 def is_at_rest(desk: Desk, holding: Holding) -> bool:
-    """Return whether a decision on an instrument would change nothing, so that its last fill needs no clock tick.
+    """Return whether a decision on an instrument would change nothing, so that its last fill needs no clock event.
 
     That is so if a plain goal is reached, or will be by the entry that is still working. In doubt, the answer is no.
     """

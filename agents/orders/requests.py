@@ -66,7 +66,7 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
     if entry.stop:
         place_protection(desk, holding, request.id, "stop", entry.stop)
     if entry.take_profit:
-        place_protection(desk, holding, request.id, "target", entry.take_profit)
+        place_protection(desk, holding, request.id, "take_profit", entry.take_profit)
     desk.events.append(request)
 
 
@@ -110,7 +110,7 @@ def place_protection(
     kind: ExitKind | None = None,
     replaces: str = "",
 ) -> None:
-    """Emit the order request for a stop (`role` is `stop`) or a take-profit (`target`) at `level`.
+    """Emit the order request for a stop (`role` is `stop`) or a take-profit (`take_profit`) at `level`.
 
     `entry` is the id of the entry order that it protects, and `replaces` is the id of the order that it supersedes.
     """

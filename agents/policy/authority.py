@@ -15,7 +15,7 @@ from quorum.schemas.signing import CONFIRM_ONLY, is_signed_by
 MAX_AGE_NS = 60 * NS_PER_MIN
 """Maximum age of a signed command. Commands are remembered for as long, so that nobody can replay one."""
 MAX_DELAY_S = 60
-"""Maximum time between a request that trades, by its sender's clock, and its journal entry."""
+"""Maximum time between a request that trades, by its sender's clock, and its journal record."""
 TOO_OLD = f"the request is over {MAX_DELAY_S} s off the book's time; check the sender's clock and send it again"
 
 

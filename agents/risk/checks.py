@@ -67,7 +67,7 @@ def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tu
 def _loss(name: str, desk: Desk, _: Holding, __: Missing) -> Reading:
     """Measure a loss. Whether it is too large is for its breaker to say, which sees every price."""
     opened = desk.breakers.constraints.get(name)
-    is_halted = opened is not None and opened.action in ("stop", "close")
+    is_halted = opened is not None and opened.response in ("stop", "close")
     return not is_halted, f"{desk.book.breakers.limit(name):g}", f"{loss_pct_of(desk, name):.4f}"
 
 
@@ -197,7 +197,7 @@ def reward_to_risk(
     """
     least, tick = desk.exact["min_reward_to_risk"], price_step(price, holding.instrument.tick_size)
     if stop is None or profit is None:
-        return not least, figure(least), "no stop" if stop is None else "no target"
+        return not least, figure(least), "no stop" if stop is None else "no take-profit"
     reward, risk = abs(profit - price), abs(price - stop)
     return reward + tick > least * (risk - tick), figure(least), figure(reward / (risk or tick))
 
@@ -238,7 +238,7 @@ CHECKS: tuple[Check, ...] = (
     ("outside the price collar", "collar_mid_bps", _from_mid),
     ("the price has passed the stop", "stop_price", _stop),
     ("the stop is too wide", "stop_distance", _stop_distance),
-    ("the price has passed the target", "target_price", _take_profit),
+    ("the price has passed the take-profit", "take_profit_price", _take_profit),
     ("too little reward for the risk", "min_reward_to_risk", _reward),
     ("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
 )

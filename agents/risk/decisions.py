@@ -215,9 +215,9 @@ def approve_entry(
         stop_price=stop.price,
         stop_distance=stop.distance,
         stop_pct=stop.percent,
-        target_price=profit.price,
-        target_distance=profit.distance,
-        target_pct=profit.percent,
+        take_profit_price=profit.price,
+        take_profit_distance=profit.distance,
+        take_profit_pct=profit.percent,
         limit_price=terms.limit or entry.limit,
         style=desk.book.execution.style if entry.limit else "",
         routes=entry.routes,
@@ -254,7 +254,9 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
         holding.permits.confirmations = [x for x in holding.permits.confirmations if x.proposal != entry.proposal]
     opens = entry.leg is next((leg for leg in goal.entries if leg.side == side), None) and not holding.reach(side)
     if is_final or (when is When.NEW_SIGNAL and opens):
-        drop_leg(desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "target_price") else "refused")
+        drop_leg(
+            desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "take_profit_price") else "refused"
+        )
         return
     wait = holding.wait = holding.wait or Wait(goal.cause)
     wait.reasons[denial.reason] = logs_from

@@ -18,7 +18,7 @@ from quorum.agents.state.voting import FRESH_NS
 from quorum.market.bars import BAR_POLL_NS
 from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
@@ -84,7 +84,7 @@ def record_verdict(desk: Desk, event: VerdictGiven) -> None:
     reset_due(desk)
 
 
-def restate(desk: Desk, event: ActionApplied) -> None:
+def restate(desk: Desk, event: CorporateActionApplied) -> None:
     """Adjust the start prices of trial models' unscored predictions for a split or a dividend."""
     rounds = (asked for trial in desk.rollout.trials.values() for asked in trial.rounds)
     for question in (question for asked in rounds for question in asked.questions.values()):

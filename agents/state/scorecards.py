@@ -17,7 +17,7 @@ TIMEFRAMES: tuple[Timeframe, ...] = get_args(Timeframe)
 _BOUNDS_MIN = 5, 15, 30, 60, 240, 1440, 10_080
 FIRST_MONDAY_NS = 4 * NS_PER_DAY
 MAX_AT_ONCE = 1_000
-"""Maximum number of scorecards per clock tick. The rest follow with the next outcomes."""
+"""Maximum number of scorecards per clock event. The rest follow with the next outcomes."""
 Cell = tuple[int, str, str, Timeframe, Regime]
 """End of the period, model, instrument, timeframe and regime."""
 

@@ -1,4 +1,4 @@
-"""Remembers the latest journal entries that a desk has processed, so that duplicates are ignored."""
+"""Remembers the latest journal records that a desk has processed, so that duplicates are ignored."""
 
 from __future__ import annotations
 

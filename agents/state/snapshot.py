@@ -63,4 +63,4 @@ class Timed(msgspec.Struct, kw_only=True):
     """A piece of state with a timer: it has a time at which it next needs to be processed."""
 
     due: int = NEVER
-    """Time of the next clock tick that it needs, in ns."""
+    """Time of the next clock event that it needs, in ns."""

@@ -20,7 +20,7 @@ from quorum.ledger.rates import converted
 from quorum.market.bars import Candle
 from quorum.market.frame import Row
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.events.decisions import BreakerAction, Clamp, ConsensusReached, Route
+from quorum.schemas.events.decisions import BreakerResponse, Clamp, ConsensusReached, Route
 from quorum.schemas.events.execution import Auction, ExitKind, OrderRole, Trail
 from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
 
@@ -140,7 +140,7 @@ class Accounts(Struct):
     fills: SeenFills = field(default_factory=SeenFills)
     payments: SeenFills = field(default_factory=SeenFills)
     mark_at: int = 0
-    """Earliest time of the next equity mark; 0 before the first clock tick."""
+    """Earliest time of the next equity mark; 0 before the first clock event."""
     wants_mark: bool = True
     """Whether a timer is set for that mark."""
 
@@ -156,7 +156,7 @@ class Constraint(Struct, frozen=True):
     """A restriction on one instrument or on the whole book. None holds back an exit or a stop."""
 
     source: Literal["operator", "breaker", "calendar"]
-    action: BreakerAction
+    response: BreakerResponse
     until: int = NEVER
     last_breach: tuple[int, float] = 0, 0.0
     """If a breaker's limit was broken again while it was open: until when that keeps it open, and the value."""
@@ -209,7 +209,7 @@ class AwaitedBars(Struct):
     since: int
     """When the wait began, in ns."""
     bars: list[tuple[int, int]] = []
-    """The journal entry and the time of the recent ones, oldest first."""
+    """The journal record and the time of the recent ones, oldest first."""
     has_fresh_answer: bool = False
     """Whether a recent bar was answered after the newest had come. That answer counts until the next bar."""
 
@@ -223,7 +223,7 @@ class Answers(Struct):
     bar_ends: dict[str, int] = {}
     """By instrument, the bar that another program had seen when it last stated its target."""
     bar_seq: int = 0
-    """In a live book: the last journal entry that has closed a bar."""
+    """In a live book: the last journal record that has closed a bar."""
     unanswered: dict[str, AwaitedBars] = {}
     """The instruments whose newest bar has no answer."""
     overdue_at: int = NEVER
@@ -358,7 +358,7 @@ class Goal(Struct):
     timed_side: int = 0
     """The side that the target's time limit is for; 0 for whichever opens."""
     sized_at: int = 0
-    """The journal entry after which its legs were last sized; 0 if they could not be."""
+    """The journal record after which its legs were last sized; 0 if they could not be."""
     author: Author = "strategy"
     lapses_at: int = NEVER
     """When its entries are dropped, if they have not filled."""
@@ -549,7 +549,7 @@ class Order(Struct, gc=False):
     terms: Terms
     open: Decimal
     seq: int
-    """The journal entry that has led to it."""
+    """The journal record that has led to it."""
     placed_at: int
     protects: str = ""
     """For a stop or a take-profit: the id of its entry."""
@@ -599,7 +599,7 @@ class Backoff(Struct, frozen=True):
 
     count: int
     seq: int
-    """The journal entry of the last refusal."""
+    """The journal record of the last refusal."""
     until: int
 
 

@@ -21,7 +21,7 @@ warnings.simplefilter("ignore")
 
 
 def ours(signal):
-    run = quorum.replay(
+    run = quorum.backtest(
         bars=bars, signal=signal, risk={"order_quantity": 1}, venue={"taker_bps": 10, "slippage_bps": 0}
     )
     return run.metrics["fills"], run.summary.end_equity

@@ -32,7 +32,7 @@ class Order(NamedTuple):
 
 @dataclass
 class Account:
-    """A position with its average price, its stop and target (0 for none), and the other working orders."""
+    """A position with its average price, its stop and take-profit (0 for none), and the other working orders."""
 
     cash: float = CASH
     held: float = 0.0

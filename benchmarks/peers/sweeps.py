@@ -61,7 +61,7 @@ def quorum(varied, note_ranking):
     Runner.prove = prove.__defaults__[0]
     results = swept.results.to_pandas().sort_values([f"strategy.with.{name}" for name in varied])
     if results.proved.all():
-        sys.exit(f"nothing was screened: {swept.verdict.caveats}")
+        sys.exit(f"nothing was screened: {swept.significance.caveats}")
     return results.end_equity
 
 

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from quorum.connectors.feeds.ccxt_exchange import Candle
 from quorum.connectors.feeds.protocol import Newest, Since, Sink, SplitFinding, Stream, price_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, market_id
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.notices import Severity
 from quorum.schemas.zones import zone_of
@@ -86,7 +86,7 @@ def _next_midnight(at: int) -> int:
     return _at(local_date(at) + timedelta(days=1))
 
 
-def actions_of(listed: Iterable[Announced], symbol: str, key: str) -> list[ActionTaken]:
+def actions_of(listed: Iterable[Announced], symbol: str, key: str) -> list[CorporateActionTaken]:
     """Return a symbol's splits and dividends in order, each at the midnight that begins its ex-date.
 
     A repeated row counts once, and different dividends of one day add up, as in an import. Raises ValueError if a
@@ -101,12 +101,12 @@ def actions_of(listed: Iterable[Announced], symbol: str, key: str) -> list[Actio
                 at, value = _at(day), prod(values) if kind == "split" else round(fsum(values), 10)
                 name = market_id(key, kind, at // NS_PER_DAY)
                 events.append(
-                    ActionTaken(id=name, key=key, occurred_at=at, observed_at=at, action=kind, per_share=value)
+                    CorporateActionTaken(id=name, key=key, occurred_at=at, observed_at=at, action=kind, per_share=value)
                 )
     return events
 
 
-def shares_after(actions: Iterable[ActionTaken], at: int) -> float:
+def shares_after(actions: Iterable[CorporateActionTaken], at: int) -> float:
     """Return how many shares one share becomes through the splits at or after `at`, in ns; 1 if there are none."""
     return prod(each.per_share for each in actions if each.action == "split" and each.occurred_at >= at)
 
@@ -121,7 +121,7 @@ def _per_share(price: Price, shares: float) -> Price:
     return replace(price, **{name: level / shares for name, level in levels.items()}, **sizes)
 
 
-def restated(candles: Iterable[Candle], actions: Sequence[ActionTaken], length_s: int) -> list[Candle]:
+def restated(candles: Iterable[Candle], actions: Sequence[CorporateActionTaken], length_s: int) -> list[Candle]:
     """Return candles with prices and volumes adjusted for later splits. `length_s` must be at most a day."""
     shares = ((row, shares_after(actions, row[0] * NS_PER_MS + length_s * NS_PER_S)) for row in candles)
     return [[row[0], *(price / new for price in row[1:5]), row[5] * new] if new != 1 else row for row, new in shares]
@@ -133,11 +133,11 @@ class _Stock:
 
     symbol: str
     key: str
-    listed: list[ActionTaken] = field(default_factory=list)
+    listed: list[CorporateActionTaken] = field(default_factory=list)
     listed_at: int = 0
     ask_at: int = 0
     """When to ask the source next; 0 while a price waits for that."""
-    published: dict[str, ActionTaken] = field(default_factory=dict)
+    published: dict[str, CorporateActionTaken] = field(default_factory=dict)
     counted_until: int = 0
     """Time up to which the book had the actions when the feed connected, from the log or in its history."""
     price: float = 0.0
@@ -149,7 +149,7 @@ class _Stock:
     doubted_at: int = 0
     """Since when the first of the held prices has looked like a split."""
 
-    def due(self, before: int) -> list[ActionTaken]:
+    def due(self, before: int) -> list[CorporateActionTaken]:
         """Return the actions to publish before a time. The host drops those that the log has already."""
         before = max(before, self.priced_at, self.counted_until + 1)
         return [each for each in self.listed if each.occurred_at < before and each.id not in self.published]
@@ -172,7 +172,7 @@ class ActionGate:
         self._lists_ahead = lists_ahead
         self._source, self._has_adjusted_bars = source, has_adjusted_bars
         self._stocks = {key: _Stock(symbol, key) for symbol, key in keys.items()}
-        self.streams: list[Stream] = [(ActionTaken, key) for key in self._stocks]
+        self.streams: list[Stream] = [(CorporateActionTaken, key) for key in self._stocks]
         self._is_down = False
         self._reported: set[str] = set()
 
@@ -188,7 +188,7 @@ class ActionGate:
             if not stock.priced_at:
                 last = max(since.get((kind, key), unknown) for kind in (BarClosed, QuoteTicked))
                 stock.price, stock.priced_at = last.price, last.occurred_at
-                stock.counted_until = since.get((ActionTaken, key), unknown).occurred_at
+                stock.counted_until = since.get((CorporateActionTaken, key), unknown).occurred_at
         return self if self._stocks else sink
 
     async def run(self, fetch: Fetch, has_caught_up: Callable[[str], bool]) -> None:
@@ -307,7 +307,7 @@ class ActionGate:
 
     # Publishing
 
-    def _release(self, stock: _Stock, has_caught_up: Callable[[str], bool]) -> list[ActionTaken]:
+    def _release(self, stock: _Stock, has_caught_up: Callable[[str], bool]) -> list[CorporateActionTaken]:
         """Publish the held prices that may pass, and return the actions that come next.
 
         An action waits for no later price: the executor must know of a split before the broker makes it.
@@ -390,7 +390,7 @@ class ActionGate:
         if price.occurred_at >= stock.priced_at:
             stock.price, stock.priced_at = price_of(price), price.occurred_at
 
-    def _publish(self, stock: _Stock, action: ActionTaken) -> None:
+    def _publish(self, stock: _Stock, action: CorporateActionTaken) -> None:
         self._sink.put(replace(action, observed_at=self.now()))
         stock.published[action.id] = action
         if action.occurred_at < stock.priced_at:
@@ -403,6 +403,6 @@ class ActionGate:
             stock.price = max(stock.price - action.per_share, 0.0)
 
 
-def _is_moved(old: ActionTaken, new: ActionTaken) -> bool:
+def _is_moved(old: CorporateActionTaken, new: CorporateActionTaken) -> bool:
     is_near = abs(new.occurred_at - old.occurred_at) <= LATE.days * NS_PER_DAY
     return is_near and (new.action, new.per_share) == (old.action, old.per_share)

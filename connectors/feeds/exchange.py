@@ -48,7 +48,7 @@ from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 
 FUNDING_POLL_S = 30.0
@@ -72,7 +72,7 @@ class Past(NamedTuple):
 
     bars: list[BarClosed]
     """The bars, oldest first, adjusted for the splits in `actions`."""
-    actions: list[ActionTaken] | None
+    actions: list[CorporateActionTaken] | None
     """The corporate actions up to the last bar, or up to a later split.
 
     None if they are unknown, in which case the venue has adjusted the bars itself.
@@ -157,7 +157,7 @@ class Exchange:
         symbols: Sequence[str],
         since: int,
         now: int,
-    ) -> dict[str, list[ActionTaken]] | None:
+    ) -> dict[str, list[CorporateActionTaken]] | None:
         """Return the splits and dividends of each stock between two times in ns, or None if the requests fail."""
         if not (symbols and self._settings.has_stocks):
             return {}

@@ -17,7 +17,7 @@ analysts:
   on_news: false
   deadline_s: 5
 consensus: {agree: 1}
-strategy: {mode: advisory, stop_atr: 10.0, target_atr: 20.0, bias_ttl_min: 2}
+strategy: {mode: advisory, stop_atr: 10.0, take_profit_atr: 20.0, bias_ttl_min: 2}
 risk: {order_pct: 10.0, max_position_pct: 15.0, max_exposure_pct: 30.0, max_price_age_s: 2}
 breakers: {max_drawdown_pct: 5.0, max_daily_loss_pct: 2.0, flash_move_pct: 0.5, cooldown_min: 1}
 venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 0.0, latency_ms: 20, max_volume_pct: 10.0}

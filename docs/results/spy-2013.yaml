@@ -15,7 +15,7 @@ analysts:
   every_min: 15
   on_news: false
 consensus: {agree: 1, min_confidence: 0.2}
-strategy: {mode: advisory, stop_atr: 5.0, target_atr: 10.0}
+strategy: {mode: advisory, stop_atr: 5.0, take_profit_atr: 10.0}
 risk: {order_pct: 50.0, max_position_pct: 60.0, max_exposure_pct: 60.0, max_price_age_s: 60}
 breakers: {max_drawdown_pct: 5.0, max_daily_loss_pct: 2.0, flash_move_pct: 1.0, cooldown_min: 15}
 venue: {maker_bps: 0.2, taker_bps: 0.5, slippage_bps: 0.5, latency_ms: 50, max_volume_pct: 10.0}

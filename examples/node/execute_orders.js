@@ -39,7 +39,7 @@ const started = Date.now();
 const accepted = new Set();
 const ended = new Set();
 const open = new Map(); // orders that have not ended, each with its partition
-const opened = new Map(); // fill price by order; stops and targets are set at a distance from it
+const opened = new Map(); // fill price by order; stops and take-profits are set at a distance from it
 const positions = new Map();
 const lotsIn = new Map(); // by instrument: what each entry still holds, oldest first
 
@@ -118,7 +118,7 @@ function most(order, price) {
   for (const [stop] of open.values()) {
     const isItsStop = stop.protects === order.id && stop.order_type === "stop";
     if (isItsStop && stop.trigger_price && isReached(stop, price)) {
-      return [0n, "the price has passed its stop or target"];
+      return [0n, "the price has passed its stop or take-profit"];
     }
   }
   let most = [toUnits(order.quantity), ""];
@@ -160,7 +160,7 @@ async function meet(order, partition, price) {
       leaves_quantity: toText(wanted - filled),
     });
   }
-  // The desk cancels the rest of a stop or target.
+  // The desk cancels the rest of a stop or take-profit.
   if (filled < wanted && !order.protects) await say("OrderCanceled", order, partition, "end", { reason });
 }
 

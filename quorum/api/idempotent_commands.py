@@ -32,7 +32,7 @@ MAX_WAITING = 16
 class Receipt(msgspec.Struct, frozen=True):
     """What became of a command. Only the status `done` means that it took effect.
 
-    `id` is the command's event, and `seq` its journal entry, or 0 if it has none yet.
+    `id` is the command's event, and `seq` its journal record, or 0 if it has none yet.
     """
 
     id: str
@@ -100,7 +100,7 @@ class Commander:
     async def _follow(
         self, event_log: EventLog, caller: Credential, event: Command, seq: int, wait_s: float
     ) -> Outcome:
-        """Send a command unless it has a journal entry, and wait for its effect."""
+        """Send a command unless it has a journal record, and wait for its effect."""
         from quorum.streams.ops import commands  # noqa: PLC0415 - serving runs needs none of the live system
 
         if seq:

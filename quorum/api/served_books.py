@@ -275,7 +275,7 @@ def _read(folder: Path) -> Source:
     written_at, summary = _written_at(str(folder)), None
     if (folder / STUDY).exists() and not (folder / BOOK).exists():
         whole = Study.read(folder)
-        study = StudySummary(whole.kind, whole.verdict, len(whole.rows), Label.read(folder), written_at)
+        study = StudySummary(whole.kind, whole.significance, len(whole.rows), Label.read(folder), written_at)
         return Source(kind="run", name=folder.name, folder=folder, written_at=written_at, study=study)
     book = RunDir(folder).book()
     with suppress(OSError, *UNREADABLE):

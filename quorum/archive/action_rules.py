@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.archive.importers.column_types import times
 from quorum.schemas.base import NS_PER_DAY, market_id
-from quorum.schemas.events.actions import ActionKind, ActionTaken
+from quorum.schemas.events.corporate_actions import ActionKind, CorporateActionTaken
 
 CLEAR_SPLIT = 1.15
 """Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
@@ -22,12 +22,12 @@ def action_id(key: str, action: str, at: int, source: str) -> str:
     return f"{market_id(key, action, at // NS_PER_DAY)}/{source[:12]}"
 
 
-def order_of(event: ActionTaken) -> tuple[int, str, int]:
+def order_of(event: CorporateActionTaken) -> tuple[int, str, int]:
     """Return the key that sorts actions in the order in which they take effect."""
     return event.observed_at, event.key, get_args(ActionKind).index(event.action)
 
 
-def at_local_midnight(event: ActionTaken, zone: str) -> ActionTaken:
+def at_local_midnight(event: CorporateActionTaken, zone: str) -> CorporateActionTaken:
     """Move an action that has only a date to the start of that day at its exchange."""
     if event.observed_at % NS_PER_DAY:
         return event

@@ -87,7 +87,7 @@ def print_history(history: History, *, with_rates: bool) -> None:
 
 
 def print_review(book: str, seq: int) -> None:
-    """Print the lessons that a live book found in a review of its trades. `seq` is the command's journal entry."""
+    """Print the lessons that a live book found in a review of its trades. `seq` is the command's journal record."""
     from quorum.streams.ops.commands import emitted_at
 
     steps = list(emitted_at(log_of(book), TOPIC_OF[LessonProposed], book, seq))

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.ledger.money import ZERO, add, divide, floor_to_step, multiply, negative, plain, subtract, to_tick
 from quorum.ledger.position import Position, change_position
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, index_of
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import OrderRequested
 
@@ -23,22 +23,22 @@ Splits = Collection[tuple[str, int, float]]
 """Instrument, time in ns, and new shares per old one."""
 
 
-def in_new_shares(quantity: Decimal, split: ActionApplied) -> Decimal:
+def in_new_shares(quantity: Decimal, split: CorporateActionApplied) -> Decimal:
     """Convert a quantity to post-split shares, keeping fractions."""
     return divide(multiply(quantity, split.new_shares), split.old_shares)
 
 
-def per_new_share(price: Decimal, split: ActionApplied) -> Decimal:
+def per_new_share(price: Decimal, split: CorporateActionApplied) -> Decimal:
     """Convert a price or a price distance to post-split terms, without rounding."""
     return divide(multiply(price, split.old_shares), split.new_shares)
 
 
-def new_level(price: Decimal | None, split: ActionApplied) -> Decimal | None:
+def new_level(price: Decimal | None, split: CorporateActionApplied) -> Decimal | None:
     """Convert an order's price or price distance to post-split terms, rounded to the nearest tick."""
     return price and plain(to_tick(per_new_share(price, split), split.tick_size))
 
 
-def new_lots(quantity: Decimal, split: ActionApplied, *, opens: bool = False) -> Decimal:
+def new_lots(quantity: Decimal, split: CorporateActionApplied, *, opens: bool = False) -> Decimal:
     """Convert a quantity to whole lots after a split.
 
     Entries round down; exits round up, so that they cover the position.
@@ -48,7 +48,9 @@ def new_lots(quantity: Decimal, split: ActionApplied, *, opens: bool = False) ->
     return plain(whole if opens or whole == shares else add(whole, split.lot_size))
 
 
-def new_progress(quantity: Decimal, filled: Decimal, split: ActionApplied, *, opens: bool) -> tuple[Decimal, Decimal]:
+def new_progress(
+    quantity: Decimal, filled: Decimal, split: CorporateActionApplied, *, opens: bool
+) -> tuple[Decimal, Decimal]:
     """Convert an order's total and filled quantity to post-split shares.
 
     Rounding may leave an entry nothing to fill.
@@ -57,7 +59,7 @@ def new_progress(quantity: Decimal, filled: Decimal, split: ActionApplied, *, op
     return add(done, new_lots(max(subtract(quantity, filled), ZERO), split, opens=opens)), done
 
 
-def restated(order: OrderRequested, filled: Decimal, split: ActionApplied) -> tuple[OrderRequested, Decimal]:
+def restated(order: OrderRequested, filled: Decimal, split: CorporateActionApplied) -> tuple[OrderRequested, Decimal]:
     """Return an order and its filled quantity, with prices and sizes adjusted for a split."""
     quantity, filled = new_progress(order.quantity, filled, split, opens=not order.reduce_only)
     levels = {x: new_level(getattr(order, x), split) for x in ("limit_price", "trigger_price", "trigger_distance")}
@@ -78,7 +80,7 @@ def with_levels(vote: ConsensusReached, factor: float) -> ConsensusReached:
     return replace(vote, stop_price=stop, target_price=target)
 
 
-def book_action(position: Position, action: ActionApplied) -> Decimal:
+def book_action(position: Position, action: CorporateActionApplied) -> Decimal:
     """Apply a split, a dividend or a delisting to a position, and return the realized PnL."""
     shares = in_new_shares(action.held, action)
     position.quantity = add(subtract(position.quantity, action.held), shares)
@@ -89,7 +91,9 @@ def book_action(position: Position, action: ActionApplied) -> Decimal:
 
 def splits_among(events: Iterable[object]) -> list[tuple[str, int, float]]:
     """Return the instrument, time and ratio of each stock split among some events."""
-    return [(e.key, e.occurred_at, e.per_share) for e in events if type(e) is ActionTaken and e.action == "split"]
+    return [
+        (e.key, e.occurred_at, e.per_share) for e in events if type(e) is CorporateActionTaken and e.action == "split"
+    ]
 
 
 def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = False) -> Frame:

@@ -36,9 +36,10 @@ TRANSITIONS: dict[tuple[Status, type[Event]], Status] = {
 """(status, event) to the next status. An order becomes `filled` when nothing is left to fill. A venue may send an
 acceptance after a fill. Any other pair is an error of the executor."""
 DONE: tuple[Status, ...] = ("filled", "canceled", "rejected", "expired")
-PROTECTIVE: tuple[OrderRole, ...] = ("stop", "target")
+PROTECTIVE: tuple[OrderRole, ...] = ("stop", "take_profit")
 """Roles of resting orders. Orders in the other roles are meant to change the position now."""
 TOO_SMALL_ALONE = "too small to trade alone"
-"""An executor cancels a triggered stop or target with this reason to have the whole position closed in one order."""
+"""An executor cancels a triggered stop or take-profit with this reason to have the whole position closed in one
+order."""
 NOT_RESTING = "the stop that it replaces has triggered or ended"
 SIGN: dict[Side, int] = {"buy": 1, "sell": -1}

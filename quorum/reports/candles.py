@@ -12,7 +12,7 @@ import numpy as np
 from quorum.market.frame import Floats, Ints
 from quorum.market.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 
 T = TypeVar("T", int, Ints)
 Curve = tuple[Ints, Floats]
@@ -39,7 +39,7 @@ class Shares(msgspec.Struct, frozen=True):
     """What the splits up to that day have made of one share."""
 
     @classmethod
-    def of(cls, actions: Iterable[ActionApplied], instrument: str, at: int) -> Shares:
+    def of(cls, actions: Iterable[CorporateActionApplied], instrument: str, at: int) -> Shares:
         """Return a converter of prices to the shares that existed at a given time, allowing for splits."""
         own = (each for each in actions if each.key == instrument and each.action == "split")
         splits = [(each.observed_at, each.new_shares / each.old_shares) for each in own]

@@ -112,7 +112,7 @@ def _of_run(run: RunDir) -> Iterator[Example]:
 
 
 def _on_shown_scale(verdict: VerdictGiven, request: VerdictRequested) -> VerdictGiven:
-    """Return a verdict with its stop and target on the scale of the prompt, which may be masked."""
+    """Return a verdict with its stop and take-profit on the scale of the prompt, which may be masked."""
     close = masked_close(request)
     if close is None:
         return verdict

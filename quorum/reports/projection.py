@@ -22,7 +22,7 @@ from quorum.reports.resting_orders import Placed, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import PAYMENTS
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 
@@ -122,7 +122,7 @@ class Projection:
     def failure(self, processed: int) -> str:
         """Return the internal error that has stopped the book, or "" if there is none.
 
-        `processed` is the last journal entry that the desk has completed. A failure at or before it is over.
+        `processed` is the last journal record that the desk has completed. A failure at or before it is over.
         """
         failed = self._failure
         if failed is None or processed >= failed.seq:
@@ -130,12 +130,12 @@ class Projection:
         return f"agent {failed.agent} failed at entry {failed.seq}: {failed.error}"
 
     def status(self, instruments: Collection[str], processed: int) -> Status:
-        """Return the status of a book with these instruments, whose desk has `processed` this journal entry."""
+        """Return the status of a book with these instruments, whose desk has `processed` this journal record."""
         if self.is_retired:
             return "retired"
         if self.failure(processed):
             return "stopped"
-        halting = [each for each in self.breakers.values() if each.action in decisions.HALTING]
+        halting = [each for each in self.breakers.values() if each.response in decisions.HALTING]
         has_all = instruments and {each.key for each in halting}.issuperset(instruments)
         return self.halt_status or ("halted" if has_all or any(e.key == e.book for e in halting) else "running")
 
@@ -242,7 +242,7 @@ class Projection:
         else:
             self.orders[event.order] = replace(working, filled=filled, is_accepted=True)
 
-    def on_action_applied(self, event: ActionApplied) -> None:
+    def on_corporate_action_applied(self, event: CorporateActionApplied) -> None:
         if event.action != "split":
             return
         for name, working in self.orders.items():

@@ -1,4 +1,4 @@
-"""The state of a book after one journal entry, as people and programs read it."""
+"""The state of a book after one journal record, as people and programs read it."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BookState(msgspec.Struct, frozen=True, kw_only=True):
-    """A book after journal entry `seq`, including all that the entry led to. Times are in ns."""
+    """A book after journal record `seq`, including all that the entry led to. Times are in ns."""
 
     book: str
     seq: int

@@ -1,4 +1,4 @@
-"""`quorum.replay` and `quorum.sweep`: run one backtest, or a grid of backtests, from Python."""
+"""`quorum.backtest` and `quorum.sweep`: run one backtest, or a grid of backtests, from Python."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class CaveatWarning(UserWarning):
 
 
 @keys_restored()
-def replay(
+def backtest(
     book: BookLike | None = None,
     *,
     bars: object = None,
@@ -110,7 +110,7 @@ def replay(
         KeyboardInterrupt: The run was interrupted. The message names the folder of the partial run.
 
     Example:
-        run = quorum.replay("examples/btc.yaml", end="2024-01-07", risk={"order_pct": 5})
+        run = quorum.backtest("examples/btc.yaml", end="2024-01-07", risk={"order_pct": 5})
         print(run.metrics["total_return_pct"])
     """
     if log not in ("full", "decisions"):
@@ -189,7 +189,7 @@ def sweep(
 
     Example:
         swept = quorum.sweep("examples/btc.yaml", {"risk.order_pct": [5, 10]}, end="2024-01-04")
-        unseen = quorum.replay("examples/btc.yaml", start="2024-01-04", **swept.best)
+        unseen = quorum.backtest("examples/btc.yaml", start="2024-01-04", **swept.best)
     """
     if workers is not None and workers < 1:
         raise BookError(f"workers cannot be {workers}; use 1 or more")
@@ -210,14 +210,14 @@ def sweep(
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
     sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path))
     with closing(local_pool(workers)) as pool:
-        outcomes, verdict, is_interrupted = sweeper.run_into(folder, pool)
+        outcomes, significance, is_interrupted = sweeper.run_into(folder, pool)
     written = newest_study(folder)
     if is_interrupted:
         raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {written / TABLE}")
     moved = [] if written == folder else [f"This sweep is in {written}; the more complete one is still in {folder}."]
     if out is None and callable(rule):
         written = _renamed(written, f"{built.name}-sweep", (written / TABLE).read_bytes(), STUDY_FILES["sweep"])
-    swept = Sweep(written, outcomes, verdict)
+    swept = Sweep(written, outcomes, significance)
     if caveats is not None:
         swept.caveats = by_importance(*map(caveat_for_frames, (*caveats, *swept.caveats)))
     _warn((*moved, *swept.caveats))

@@ -83,7 +83,7 @@ def _breakers(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
     for event in results.run.events("risk-decisions", BreakerTripped):
         if event.key in (results.book.name, instrument):
             equity = marks.equity.take(marks.times.searchsorted(event.observed_at), mode="clip")
-            trips[event.action].append((event.observed_at, float(equity), describe(event)))
+            trips[event.response].append((event.observed_at, float(equity), describe(event)))
     for action, points in trips.items():
         marker = {"color": "past", "symbol": BREAKER_SYMBOLS[action], "size": 9}
         yield _trace(points, "y", name=f"Breaker {action}s", marker=marker)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from quorum.display.formats import parse_iso
-from quorum.reports.luck.verdict import Verdict
+from quorum.reports.luck.significance import Significance
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, ranked, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, read_choice
 from quorum.reports.pages.compare import Finished
@@ -41,7 +41,7 @@ def compare(a: Run | Location, b: Run | Location) -> Comparison:
     return Comparison(*(run if isinstance(run, Run) else Run(run) for run in (a, b)))
 
 
-def luck(result: Run | Sweep | Location, *, other_trials: int = 0) -> Verdict:
+def luck(result: Run | Sweep | Location, *, other_trials: int = 0) -> Significance:
     """Test whether luck could explain a result, given how many backtests you have run on the same data.
 
     Quorum counts those backtests in its log of trials. See docs/guides/experiments.md.
@@ -53,12 +53,12 @@ def luck(result: Run | Sweep | Location, *, other_trials: int = 0) -> Verdict:
             tool.
 
     Returns:
-        A `Verdict` with the conclusion and its statistics.
+        A `Significance` with the conclusion and its statistics.
 
     Raises:
         ArchiveError: The folder has no daily returns.
     """
-    return read_choice(result.folder if isinstance(result, Run | Sweep) else Path(result)).verdict(other_trials)
+    return read_choice(result.folder if isinstance(result, Run | Sweep) else Path(result)).significance(other_trials)
 
 
 class Comparison(Displayed):
@@ -94,14 +94,14 @@ class Sweep(Displayed):
 
     Attributes:
         folder: Path of the folder with `sweep.csv`, `sweep.html` and `daily_returns.parquet`.
-        verdict: A `Verdict` on whether the best combination is more than luck.
+        significance: A `Significance` on whether the best combination is more than luck.
         results: A `Table` with the settings and metrics of each combination, the best first. Combinations that failed
             are last and have no metrics.
         caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
     """
 
-    def __init__(self, folder: Path, outcomes: Sequence[Outcome], verdict: Verdict = NO_RESULT) -> None:
-        self.verdict = verdict
+    def __init__(self, folder: Path, outcomes: Sequence[Outcome], significance: Significance = NO_RESULT) -> None:
+        self.significance = significance
         self._outcomes = outcomes
         self.folder = folder.absolute()
         columns = {**outcome_columns(outcomes), "stopped_at": (TIME, lambda x: x.stopped and parse_iso(x.stopped.at))}
@@ -110,7 +110,7 @@ class Sweep(Displayed):
 
     @property
     def best(self) -> dict[str, Any]:
-        """The settings of the best combination, ready for `quorum.replay(book, **swept.best)`.
+        """The settings of the best combination, ready for `quorum.backtest(book, **swept.best)`.
 
         Reading this raises BookError if no combination traded to the end of the period.
         """
@@ -128,7 +128,7 @@ class Sweep(Displayed):
         return sweep_chart([outcome for outcome in self._outcomes if not outcome.failure])
 
     def _parts(self) -> Sequence[str | Table]:
-        return self.verdict.sentence, *self.verdict.caveats, HOW_RANKED, *self.caveats, self.results
+        return self.significance.sentence, *self.significance.caveats, HOW_RANKED, *self.caveats, self.results
 
 
 def _caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:

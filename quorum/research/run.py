@@ -67,13 +67,13 @@ VOTERS: Columns[Row] = {
 class Run(Displayed):
     """The results of a backtest or of a live session, as tables and charts.
 
-    `quorum.replay` returns a run, and `quorum.Run("runs/btc")` opens a saved one. Times are in UTC, and amounts are
+    `quorum.backtest` returns a run, and `quorum.Run("runs/btc")` opens a saved one. Times are in UTC, and amounts are
     floats in the book's currency. Tables are read on first use, and raise ArchiveError if a later run has overwritten
     the folder.
 
     Args:
         folder: A run's folder, or a lake (the permanent record of live trading), such as `s3://bucket/lake`.
-        naming: The time zone and symbols with which daily tables are labeled. `quorum.replay` sets it; leave it out.
+        naming: The time zone and symbols with which daily tables are labeled. `quorum.backtest` sets it; leave it out.
         book: Name of the book to open, if `folder` is a lake with several.
 
     Attributes:

@@ -112,9 +112,8 @@ class Terms(NamedTuple):
 class Want(Terms):
     """A rule's answer with order terms: the position to hold, and a stop, a take-profit or a limit price.
 
-    A stop or take-profit that you leave out stays where it is; pass `REMOVE` to cancel it. `target` and `target_pct`
-    are other names for `take_profit` and `take_profit_pct`. Beside a `quantity`, you may leave the position out:
-    `Want(quantity=-3)` is short 3 contracts.
+    A stop or take-profit that you leave out stays where it is; pass `REMOVE` to cancel it. Beside a `quantity`, you may
+    leave the position out: `Want(quantity=-3)` is short 3 contracts.
 
     Example:
         Want(LONG, limit=99.0, stop_pct=2, bars=5)  # bid 99 for five bars, with a stop 2 % below the fill
@@ -126,10 +125,9 @@ class Want(Terms):
 
     def __new__(cls, *values: Any, **terms: Any) -> Self:
         """Take the `Terms`."""
-        if "target" in terms:
-            terms["take_profit"] = terms.pop("target")
-        if "target_pct" in terms:
-            terms["take_profit_pct"] = terms.pop("target_pct")
+        for old, new in ("target", "take_profit"), ("target_pct", "take_profit_pct"):
+            if old in terms:
+                raise TypeError(f"`{old}` is not a term of Want; write `{new}`")
         if not values and "position" not in terms and terms.get("quantity") is not None:  # its sign names the side
             terms["position"] = copysign(1.0, terms["quantity"])
             terms["quantity"] = abs(terms["quantity"])

@@ -21,7 +21,7 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
 BATCH_EVENTS = 1_024
-"""Number of events from which they are encoded, hashed and written. A batch never splits a journal entry's events."""
+"""Number of events from which they are encoded, hashed and written. A batch never splits a journal record's events."""
 
 DERIVED_TOPICS: tuple[str, ...] = tuple(
     topic.name

@@ -38,8 +38,8 @@ from quorum.market.calendar import calendars
 from quorum.market.frame import Floats, Frame, Ints
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key, text_keys_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, SeriesPublished
 from quorum.schemas.events.parts import AccountPart
@@ -120,7 +120,7 @@ class Known:
 
     def _add(self, event: Event) -> None:
         key, at = event.key, event.occurred_at
-        if isinstance(event, ActionTaken) and event.action == "split":
+        if isinstance(event, CorporateActionTaken) and event.action == "split":
             self._splits.setdefault((key, at // NS_PER_DAY), (key, at, event.per_share))
         elif isinstance(event, SeriesPublished | FundingSettled):
             value = event.rate if isinstance(event, FundingSettled) else event.reading

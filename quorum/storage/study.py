@@ -56,10 +56,12 @@ class StudyRow(msgspec.Struct, frozen=True):
 
 
 class Study(msgspec.Struct, frozen=True):
-    """The ranked results of a sweep, an experiment or an arena, with the verdict on whether the best could be luck."""
+    """The ranked results of a sweep, an experiment or an arena, with the significance on whether the best could be
+    luck.
+    """
 
     kind: Literal["sweep", "experiment", "arena"]
-    verdict: str
+    significance: str
     caveats: list[str]
     rows: list[StudyRow]
     is_replayable: bool = False

@@ -18,8 +18,8 @@ from quorum.market.periods import period_of_bars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import MAX_RECORD_BYTES, encode
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven, PastBar
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
 from quorum.series import bars as b
 from quorum.series.warmup import SETTLED
@@ -63,7 +63,7 @@ class History:
         frames: Callable[[], Iterable[Frame]],
         now: int,
         operator: str,
-        actions: Sequence[ActionTaken] = (),
+        actions: Sequence[CorporateActionTaken] = (),
     ) -> list[HistoryGiven]:
         """Build the events that give a live book its warm-up bars, one for each instrument that has any.
 
@@ -127,7 +127,7 @@ class LiveHistory:
         frames: Callable[[], Iterable[Frame]],
         now: int,
         operator: str,
-        actions: Sequence[ActionTaken] = (),
+        actions: Sequence[CorporateActionTaken] = (),
     ) -> list[HistoryGiven]:
         """Build the events that give the book its warm-up bars; see `History.events`."""
         arguments = self._book, found, list(frames()), now, operator, actions
@@ -140,12 +140,17 @@ def _numbers_of_bars(book: Book) -> tuple[int, int]:
 
 
 def _events_of(
-    book: Book, found: Sequence[Floats], frames: list[Frame], now: int, operator: str, actions: Sequence[ActionTaken]
+    book: Book,
+    found: Sequence[Floats],
+    frames: list[Frame],
+    now: int,
+    operator: str,
+    actions: Sequence[CorporateActionTaken],
 ) -> list[HistoryGiven]:
     return History(book, live()).events(found, lambda: frames, now, operator, actions)
 
 
-def less_dividends(bars: Floats, actions: Sequence[ActionTaken], interval_ns: int) -> Floats:
+def less_dividends(bars: Floats, actions: Sequence[CorporateActionTaken], interval_ns: int) -> Floats:
     """Return an instrument's bars adjusted for dividends: each dividend scales the prices before it down.
 
     The columns are open, high, low, close, volume and opening time in s. The bars must already be adjusted for the

@@ -30,7 +30,7 @@ MAX_LAG_MIN = 15
 
 
 class Point(NamedTuple):
-    """A position in a book's log: the number of a journal entry, and its time in ns."""
+    """A position in a book's log: the number of a journal record, and its time in ns."""
 
     seq: int = 0
     at: int = 0
@@ -40,7 +40,7 @@ class Point(NamedTuple):
 
 
 class Extent(NamedTuple):
-    """The part of a log that has every journal entry and all events that follow from them."""
+    """The part of a log that has every journal record and all events that follow from them."""
 
     last: Point
     rest: str = ""
@@ -50,7 +50,7 @@ class Extent(NamedTuple):
 
 
 def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_entry: Callable[[int], None]) -> Extent:
-    """Return the last journal entry up to which a live session's copied log has all resulting events.
+    """Return the last journal record up to which a live session's copied log has all resulting events.
 
     Topics may have been copied up to different times, so the desk is run again to find the first missing event.
     `book` is the book's name, `entries` is the journal's length, `progress` is the desk's last progress report, and

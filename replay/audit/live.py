@@ -41,11 +41,11 @@ from quorum.storage.unjournaled import Unjournaled
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""
 OnEntry = Callable[[int], None]
-"""Receives the number of each journal entry, to show the progress."""
+"""Receives the number of each journal record, to show the progress."""
 
 
 class Span(NamedTuple):
-    """A range of a live book's inputs (journal entries) that one version of Quorum processed."""
+    """A range of a live book's inputs (journal records) that one version of Quorum processed."""
 
     first: int
     last: int | None
@@ -203,7 +203,7 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Aud
     if differs_at:
         rest = "; ".join(unproven) or "Every event before it, and from the saved state on, was verified"
         raise DivergedError(
-            f"the state rebuilt up to journal entry {differs_at - 1} differs from the one saved at the upgrade;"
+            f"the state rebuilt up to journal record {differs_at - 1} differs from the one saved at the upgrade;"
             f" it was altered, or the two versions keep it differently. {rest}"
         )
     fills = origin_of_fills(RunDir(run_dir))
@@ -279,7 +279,7 @@ def _unpacked(state: bytes) -> bytes:
 
 
 def _entries(span: Span) -> str:
-    return f"journal entries {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
+    return f"journal records {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
 
 
 def _repeat(running: RunningBook, journal: Path, span: Span, log: CheckedLog, on_entry: OnEntry) -> int:
@@ -293,7 +293,7 @@ def _repeat(running: RunningBook, journal: Path, span: Span, log: CheckedLog, on
                 break
             if entry.seq != seq + 1:
                 raise DivergedError(
-                    f"{JOURNAL}.jsonl: journal entry {entry.seq} follows {seq}; if the missing entries are market"
+                    f"{JOURNAL}.jsonl: journal record {entry.seq} follows {seq}; if the missing entries are market"
                     " data from an archive, name it with --archive"
                 )
             on_entry(seq := entry.seq)

@@ -148,9 +148,9 @@ class CheckedLog:
             self._sums[topic].update(block)
 
     def skip(self, last_seq: int | None) -> int:
-        """Skip recorded events without comparing them, up to journal entry `last_seq`, or to the end if it is None.
+        """Skip recorded events without comparing them, up to journal record `last_seq`, or to the end if it is None.
 
-        Return the number of the last journal entry that was skipped.
+        Return the number of the last journal record that was skipped.
         """
         self._rebuilt.clear()
         last = 0
@@ -174,7 +174,7 @@ class CheckedLog:
         return self._holds_more()
 
     def close(self, last_seq: int) -> str:
-        """Compare the remaining events and return `log_sha256`. `last_seq` is the last journal entry of the run.
+        """Compare the remaining events and return `log_sha256`. `last_seq` is the last journal record of the run.
 
         Raises DivergedError if a file contains more lines, if the checksums do not match, or if the folder contains a
         file that is not part of a log.
@@ -184,7 +184,7 @@ class CheckedLog:
             line = file.readline()
             if line:
                 raise DivergedError(
-                    f"{topic}.jsonl contains an event that the run (up to journal entry {last_seq}) does not emit:"
+                    f"{topic}.jsonl contains an event that the run (up to journal record {last_seq}) does not emit:"
                     f" {shown(line)}"
                 )
         sums = {topic: self._sum(topic) for topic in self._topics}
@@ -204,7 +204,7 @@ class CheckedLog:
 
 def difference(recorded: bytes, event: Event) -> DivergedError:
     """Return the audit's error for a logged line that differs from the recomputed event."""
-    place, rebuilt = f"{FILE_OF[type(event)]}.jsonl differs at journal entry {event.seq}", encode(event)
+    place, rebuilt = f"{FILE_OF[type(event)]}.jsonl differs at journal record {event.seq}", encode(event)
     if fields := _differing_fields(recorded, rebuilt):
         old, new = map(shown, fields)
         return DivergedError(f"{place}: in {type(event).__name__} {event.id}, recorded {old}, rebuilt {new}")

@@ -189,7 +189,7 @@ class Repeated:
         self._prices = PriceSampler(book, report=(run.root / REPORT).is_file())
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
-        """Number of market events before the last journal entry; all of them if the run has a summary."""
+        """Number of market events before the last journal record; all of them if the run has a summary."""
         self._was_stopped = self._stated is not None and self._stated.interrupted
         self._trusted: list[str] = []
         self._left_out = False
@@ -248,7 +248,7 @@ class Repeated:
         self._log.derived(event)
 
     def _stop_as_the_run_did(self, seq: int) -> None:
-        """Stop an interrupted run before its last entry, which is the clock tick of the stop."""
+        """Stop an interrupted run before its last entry, which is the clock event of the stop."""
         self._engine.stop = self._was_stopped and seq >= self._last_seq - 1
 
     def _repeat(self) -> None:
@@ -391,4 +391,4 @@ def _last_seq(path: Path) -> int:
     try:
         return msgspec.json.decode(lines[-1], type=_Entry).seq if lines else 0
     except UNREADABLE as error:
-        raise ArchiveError(f"{path}: its last line is not a journal entry: {error}") from None
+        raise ArchiveError(f"{path}: its last line is not a journal record: {error}") from None

@@ -98,7 +98,7 @@ class JournaledAnswers:
             self.due = NEVER  # another entry of this moment comes first
 
     def follow(self, _entry: Event, _events: Sequence[Event]) -> Iterable[Event]:
-        """Return the next journal entry if it is a strategy's warning or a risk check's result; else nothing."""
+        """Return the next journal record if it is a strategy's warning or a risk check's result; else nothing."""
         answer = None if isinstance(self._next, TargetsStated) else self._take(self._desk.now)
         self.due = self._next_time()
         return [answer] if answer else ()
@@ -132,7 +132,7 @@ class CheckingFollower(Follower):
         super().__init__(name, book, code.load)
 
     def feed(self, entries: Iterable[Event]) -> None:
-        """Run the strategy on journal entries. Raises DivergedError if its output differs from the log's."""
+        """Run the strategy on journal records. Raises DivergedError if its output differs from the log's."""
         for entry in entries:
             if not self.has_ended:
                 self._follow(entry)

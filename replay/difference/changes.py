@@ -23,7 +23,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import Scalar, parse_book, with_values
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.decisions import BreakerAction
+from quorum.schemas.events.decisions import BreakerResponse
 from quorum.schemas.jsonschema import field_doc
 from quorum.series.parameters import Setting, settings_in
 from quorum.strategies.host.loading import rule_in
@@ -151,7 +151,7 @@ def _settings(book: Book) -> Iterator[SettingOption]:
         yield SettingOption(f"instruments.{n}.shortable", "boolean", each.shortable, about)
     for rule, row in BREAKERS.items():
         for name, kind, default, about in (
-            ("actions", BreakerAction, row.action, f"What happens when `{row.setting}` is exceeded: {_EFFECTS}."),
+            ("responses", BreakerResponse, row.response, f"What happens when `{row.setting}` is exceeded: {_EFFECTS}."),
             ("resets", Reset, row.reset, f"When the breaker of `{row.setting}` resets: {_RESETS}."),
         ):
             value = values["breakers"][name].get(rule)
@@ -261,7 +261,7 @@ def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) 
         if not isinstance(settings["rag"], bool | None):
             raise BookError(f"rag: {settings['rag']!r} is neither true nor false")
         data["rag"] = (data["rag"] or {}) if settings["rag"] else None
-    for name in ("actions", "resets"):
+    for name in ("responses", "resets"):
         data["breakers"][name] = {rule: value for rule, value in data["breakers"][name].items() if value is not None}
     return data
 

@@ -27,7 +27,7 @@ PAGE = 50
 MAX_CONSEQUENCES = 50
 _FULL_TOPICS = (JOURNAL, "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "portfolio", "alerts")
 _COMPARED = frozenset(TOPIC_OF) - {ClockTicked, *MARKET_EVENTS}
-"""Clock ticks only wake the agents, and market data is compared by its digests."""
+"""Clock events only wake the agents, and market data is compared by its digests."""
 _VOTING = {
     "verdict-requests": "QuestionAsked",
     "signals": "ConsensusReached|ConsensusFailed",
@@ -105,7 +105,7 @@ def _equal_voting(a: Path, b: Path) -> int:
 
 
 def _events(run: RunDir, types: Collection[type[Event]]) -> Iterator[Event]:
-    """Yield a run's events of these types by journal entry, each after its cause."""
+    """Yield a run's events of these types by journal record, each after its cause."""
     topics, by_seq = _FULL_TOPICS if run.log_mode() == "full" else DECISION_TOPICS, attrgetter("seq")
     found_in = {topic: [kind for kind in types if topic in (TOPIC_OF[kind], FILE_OF[kind])] for topic in topics}
     files = [run.events(topic, *kinds) for topic, kinds in found_in.items() if kinds]

@@ -37,7 +37,7 @@ from quorum.replay.exchange.tape import Tape
 from quorum.replay.exchange.watch import UNBOUNDED, Bounds
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
 from quorum.schemas.events.market import FundingSettled
 
@@ -234,7 +234,7 @@ class Clearing:
             if fill.liquidity == "taker" and (change > ZERO) == (own.quantity > ZERO):
                 own.entered_at = fill.occurred_at
 
-    def record_action(self, k: int, action: ActionApplied) -> None:
+    def record_action(self, k: int, action: CorporateActionApplied) -> None:
         """Book a corporate action in the `k`-th instrument."""
         own = self.state.held[k]
         before = self.rates.financed(k, own)

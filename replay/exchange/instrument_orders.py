@@ -40,7 +40,7 @@ from quorum.replay.exchange.state import RANGE, VOLUME, Lot, Moment, Working
 from quorum.replay.exchange.trailing import depends_on_path, trailed
 from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.schemas.base import Event, derived_id
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
     AT_LIMIT,
     NO_CASH,
@@ -54,7 +54,7 @@ from quorum.schemas.events.execution import (
     Side,
 )
 
-STOPPED = "its stop or target was reached"
+STOPPED = "its stop or take-profit was reached"
 CLOSED = "the position that it would add to was closed"
 LIQUIDATED = "the position was liquidated"
 NO_MARGIN = "no margin is left"
@@ -142,7 +142,7 @@ class Listing:
         """Set `order.awaits_row` if its cancel or expiry must wait for the next bar, which may have filled it first."""
         order.awaits_row = awaits_row(order, self._clearing.tape, self.index, self.calendar, self.held.orders.values())
 
-    def follow(self, action: ActionApplied) -> list[Event]:
+    def follow(self, action: CorporateActionApplied) -> list[Event]:
         """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
         held, at, events = self.held, action.observed_at, list[Event]()
         self._clearing.record_action(self.index, action)
@@ -163,7 +163,7 @@ class Listing:
                     events.append(self.end(order, at, at, NO_LOT_LEFT))
         return events
 
-    def _restate(self, order: Working, split: ActionApplied) -> None:
+    def _restate(self, order: Working, split: CorporateActionApplied) -> None:
         old = order.request
         new, filled = restated(old, subtract(old.quantity, order.open), split)
         order.request, order.open = new, plain(subtract(new.quantity, filled))
@@ -375,7 +375,7 @@ class Listing:
         """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`.
 
         A stop entry fills beyond its trigger. The prices in between came before its position, so they count for all
-        orders but its own stop and target.
+        orders but its own stop and take-profit.
         """
         entered: dict[str, float] = {}
         while waiting and (found := first_hit(waiting, moment, leg, entered)):

@@ -80,8 +80,8 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
     could undo a fill on another, whose bar of the same time is read later. An order that expires with a bar, as a whole
     second ends, waits for that bar however late it is known.
 
-    A stop or target that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a
-    low beyond both would otherwise trigger neither.
+    A stop or take-profit that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so
+    a low beyond both would otherwise trigger neither.
     """
     is_guard = not (order.triggered or is_offer(order))
     successors = [new for new in working if new.request.replaces == order.request.id] if is_guard else []
@@ -111,7 +111,7 @@ def first_hit(
     jumps to a stop has passed the limit of its entry. Where it moves, it touches a trigger before it goes through a
     limit at the same price. A stop entry follows the other triggers, so it can reverse a position at its stop.
 
-    `entered` has the prices at which entries have filled on this leg, by id. Their stops and targets start there.
+    `entered` has the prices at which entries have filled on this leg, by id. Their stops and take-profits start there.
     """
     first, least = None, (inf, False, 0)
     for order in orders:

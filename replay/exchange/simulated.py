@@ -31,7 +31,7 @@ from quorum.replay.exchange.state import ExchangeState, Moment, Working, columns
 from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRejected, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 
@@ -402,7 +402,7 @@ class SimulatedExchange:
         self._review()
         return events
 
-    def on_action(self, action: ActionApplied) -> list[Event]:
+    def on_action(self, action: CorporateActionApplied) -> list[Event]:
         """Follow a corporate action that the book has applied, and return the cancels that it causes."""
         listing = self._by_name[action.instrument]
         events = self._catch_up(listing, action.observed_at) + listing.follow(action)

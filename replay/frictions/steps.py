@@ -91,7 +91,7 @@ def _without_limits(given: Conditions) -> Conditions:
 
 
 def _without_breakers(given: Conditions) -> Conditions:
-    off = replace(given.book.breakers, actions={}, resets={}, **{row.setting: None for row in BREAKERS.values()})
+    off = replace(given.book.breakers, responses={}, resets={}, **{row.setting: None for row in BREAKERS.values()})
     return replace(given, book=replace(given.book, breakers=off), commands=given.commands - HALTS)
 
 

@@ -258,7 +258,7 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     stop_atr: AverageRanges | None = None
     """Distance of the stop-loss from the entry price, in average true ranges (ATRs). A vote may set a closer stop. With
     null, the book adds no stop of its own."""
-    target_atr: AverageRanges | None = None
+    take_profit_atr: AverageRanges | None = None
     """Distance of the take-profit from the entry price, in average true ranges (ATRs). A vote may set a closer
     take-profit. With null, the book adds none of its own."""
     limit_expiry_s: Seconds | None = None

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Annotated, Literal, NamedTuple
 
 from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Section, rows_of, within
-from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerTripped
+from quorum.schemas.events.decisions import Breaker, BreakerResponse, BreakerTripped
 
 Reset = Literal["operator", "day_end", "cooldown"]
 Rate = Annotated[float, within(0.0001, 99.9999)]
@@ -14,7 +14,7 @@ Rate = Annotated[float, within(0.0001, 99.9999)]
 BasisPoints = Annotated[float, within(0.0001, 1_000_000)]
 Window = Annotated[int, within(1, 1_000)]
 
-EFFECTS: dict[BreakerAction, str] = {
+EFFECTS: dict[BreakerResponse, str] = {
     "stop": "blocks entries",
     "close": "closes positions and blocks entries",
     "ask": "holds entries for confirmation",
@@ -23,13 +23,13 @@ EFFECTS: dict[BreakerAction, str] = {
 
 
 class BreakerRow(NamedTuple):
-    """The definition of one type of circuit breaker: its name, unit and scope, and its default action and reset."""
+    """The definition of one type of circuit breaker: its name, unit and scope, and its default response and reset."""
 
     name: Breaker
     unit: str
     scope: Literal["book", "instrument"]
     """Whether it measures and blocks the whole book, or each instrument on its own."""
-    action: BreakerAction = "stop"
+    response: BreakerResponse = "stop"
     reset: Reset = "cooldown"
     setting: str = ""
     """Name of the limit, which `BREAKERS` fills in."""
@@ -38,7 +38,7 @@ class BreakerRow(NamedTuple):
 class BreakerSettings(Section, frozen=True, kw_only=True):
     """Circuit breakers, which trip when a loss or another measure passes its limit.
 
-    A tripped breaker blocks entries, closes positions, asks for confirmation or only alerts, depending on its action.
+    A tripped breaker blocks entries, closes positions, asks for confirmation or only alerts, depending on its response.
     No breaker blocks an exit or a stop. A breaker whose limit is null is off.
     """
 
@@ -48,14 +48,14 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """Loss in one day beyond which the breaker trips, in percent of equity. The day starts at the previous close of the
     trading calendar, or at midnight UTC without a calendar. Resuming the book restarts the measurement."""
     max_rolling_loss_pct: Annotated[
-        Percent | None, BreakerRow("rolling_loss", " %", "book", action="alert", reset="day_end")
+        Percent | None, BreakerRow("rolling_loss", " %", "book", response="alert", reset="day_end")
     ] = None
     """Fall of equity from its peak of the last 24 hours beyond which the breaker trips, in percent."""
     max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
     """Number of losing trades in a row that trips the breaker."""
     flash_move_pct: Annotated[Percent | None, BreakerRow("flash_move", " %", "instrument")] = None
     """Price move from one bar's close to the next beyond which the breaker trips, in percent."""
-    max_move_pct: Annotated[Percent | None, BreakerRow("fast_move", " %", "instrument", action="ask")] = None
+    max_move_pct: Annotated[Percent | None, BreakerRow("fast_move", " %", "instrument", response="ask")] = None
     """Price move within `move_window_min` beyond which the breaker trips, in percent. A fall is measured from the
     window's high, and a rise from its low."""
     max_spread_bps: Annotated[BasisPoints | None, BreakerRow("spread", " bps", "instrument")] = None
@@ -72,7 +72,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """Number of questions in a row without a usable answer from the voters that trips the breaker."""
     max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book")] = None
     """Share of failed model answers above which the breaker trips, in percent of the last `rate_window` answers."""
-    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", action="alert")] = None
+    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", response="alert")] = None
     """Share of votes that end in disagreement above which the breaker trips, in percent of the last `rate_window`
     votes."""
     cooldown_min: Minutes = 60
@@ -83,7 +83,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     rate_window: Window = 20
     """Number of recent orders, answers or votes over which the rates of rejection, failure and disagreement are
     measured."""
-    actions: dict[str, BreakerAction] = {}
+    responses: dict[str, BreakerResponse] = {}
     """Overrides what a breaker does when it trips, as in `{drawdown: close}`. `stop` blocks entries, `close` also
     closes positions, `ask` makes entries wait for a person's confirmation, and `alert` only sends an alert."""
     resets: dict[str, Reset] = {}
@@ -98,9 +98,9 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         """Return whether any of these breakers is on."""
         return any(self.limit(breaker) is not None for breaker in breakers)
 
-    def action(self, breaker: Breaker) -> BreakerAction:
+    def response(self, breaker: Breaker) -> BreakerResponse:
         """Return what a breaker does while it is open."""
-        return self.actions.get(breaker, BREAKERS[breaker].action) if breaker in BREAKERS else "stop"
+        return self.responses.get(breaker, BREAKERS[breaker].response) if breaker in BREAKERS else "stop"
 
     def reset(self, breaker: Breaker) -> Reset | None:
         """Return what ends a tripped breaker: `operator`, `day_end` or `cooldown`.
@@ -110,9 +110,9 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         return self.resets.get(breaker, BREAKERS[breaker].reset) if breaker in BREAKERS else None
 
     def contradictions(self) -> Iterator[tuple[str, str]]:
-        """Yield each action and reset that could have no effect: the field, and what is wrong with it."""
+        """Yield each response and reset that could have no effect: the field, and what is wrong with it."""
         settings: dict[str, str] = {breaker: row.setting for breaker, row in BREAKERS.items()}
-        for field, chosen in (("actions", self.actions), ("resets", self.resets)):
+        for field, chosen in (("responses", self.responses), ("resets", self.resets)):
             for name in chosen:
                 if name not in settings:
                     yield (

@@ -96,7 +96,7 @@ def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         "exits.stop_pct": book.exits.stop_pct,
         "exits.take_profit_pct": book.exits.take_profit_pct,
         "strategy.stop_atr": strategy.stop_atr,
-        "strategy.target_atr": strategy.target_atr,
+        "strategy.take_profit_atr": strategy.take_profit_atr,
         "strategy.hold_exits": strategy.hold_exits,
         "strategy.mode": strategy.mode == "override",
         "risk.sizing": risk.sizing != "fixed_fraction",

@@ -34,8 +34,8 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     stopped at 95. If the rule, a vote or `strategy.stop_atr` sets a stop too, the nearest counts."""
     take_profit_pct: Annotated[float, within(0.001, 10_000)] | None = None
     """Distance of the take-profit from the position's first fill, in percent. With 10, a long position bought at 100 is
-    sold at 110. A take-profit from the rule or a vote takes its place. If `strategy.target_atr` is set too, the nearer
-    counts. A short position cannot gain 100 % or more, so it gets no take-profit from such a value."""
+    sold at 110. A take-profit from the rule or a vote takes its place. If `strategy.take_profit_atr` is set too, the
+    nearer counts. A short position cannot gain 100 % or more, so it gets no take-profit from such a value."""
     follow: Literal["closes", "ticks"] = "closes"
     """Which prices move trailing and break-even stops, including a rule's `trail_pct`. With `closes`, only the
     closes of bars do, so a live book acts exactly like its backtest. With `ticks`, every price does, and a backtest on

@@ -40,7 +40,7 @@ _BY_BREAKER: Schema = {"propertyNames": {"enum": list(BREAKERS)}}
 _REFINED: dict[str, Schema] = {
     "instruments": {"type": ["array", "string"]},
     "strategy.with.*": {"type": ["number", "boolean"]},
-    "breakers.actions": _BY_BREAKER,
+    "breakers.responses": _BY_BREAKER,
     "breakers.resets": _BY_BREAKER,
 }
 """What a file may or must contain beyond what the setting's type says, by its path."""

@@ -38,7 +38,7 @@ Percent = Annotated[float, within(0.0001, 10_000_000)]
 PercentOfAll = Annotated[float, within(_LEAST, 100, or_zero=True)]
 Weight = Annotated[float, within(_LEAST, 1_000_000, or_zero=True)]
 AverageRanges = Annotated[float, within(0.001, 10_000)]
-"""Distance of a stop or target, in ATRs."""
+"""Distance of a stop or take-profit, in ATRs."""
 Money = Annotated[float, within(_LEAST, 1e15)]
 """A limit in the book's currency, which may be bitcoin or rials."""
 Costs = Annotated[float, within(_LEAST, 1_000, or_zero=True)]

@@ -84,7 +84,7 @@ class TradeRequested(Command, frozen=True, kw_only=True):
     stop_price: Price | None = None
     """Stop-loss price. An entry needs it unless the book sets a stop of its own. If both are set, the nearer stop
     counts."""
-    target_price: Price | None = None
+    take_profit_price: Price | None = None
     """Take-profit price, if the operator wants one."""
     reason: Note = ""
     """The operator's explanation, for the log."""
@@ -298,5 +298,5 @@ class ClockTicked(Event, frozen=True, kw_only=True):
 
 
 def clock_id(book: str, at: int) -> str:
-    """Return the id of a book's clock tick at a time."""
+    """Return the id of a book's clock event at a time."""
     return market_id(book, "clock", at)

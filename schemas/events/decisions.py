@@ -37,8 +37,8 @@ Target = Literal["long", "short", "flat"]
 Breaker = Name
 """Name of a breaker: one from `schemas.book.breakers`, or one that guards the system itself: `invariant`, `rule`,
 `silent_strategy`, `custom` or `custom_failed`."""
-BreakerAction = Literal["stop", "close", "ask", "alert"]
-HALTING: tuple[BreakerAction, ...] = ("stop", "close")
+BreakerResponse = Literal["stop", "close", "ask", "alert"]
+HALTING: tuple[BreakerResponse, ...] = ("stop", "close")
 """Actions under which nothing is opened."""
 
 
@@ -333,11 +333,11 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """Every limit that reduced the size."""
     stop_price: DecimalLevel | None = None
     """Stop-loss price, if the vote or the rule named a price. Otherwise see `stop_distance`."""
-    target_price: DecimalLevel | None = None
-    """Take-profit price, if the vote or the rule named a price. Otherwise see `target_distance`."""
+    take_profit_price: DecimalLevel | None = None
+    """Take-profit price, if the vote or the rule named a price. Otherwise see `take_profit_distance`."""
     stop_distance: DecimalLevel | None = None
     """Distance of the stop-loss from the price of the entry's first fill, in the quote currency."""
-    target_distance: DecimalLevel | None = None
+    take_profit_distance: DecimalLevel | None = None
     """Distance of the take-profit from the price of the entry's first fill, in the quote currency."""
     max_notional: Notional | None = None
     """Maximum notional of the new position under the tightest limit; null if no limit applies."""
@@ -368,8 +368,8 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     stop_pct: DecimalLevel | None = None
     """Distance of the stop-loss in percent of the first fill's price. If it is set, `stop_distance` is only an
     estimate."""
-    target_pct: DecimalLevel | None = None
-    """Distance of the take-profit in percent of the first fill's price. If it is set, `target_distance` is only an
+    take_profit_pct: DecimalLevel | None = None
+    """Distance of the take-profit in percent of the first fill's price. If it is set, `take_profit_distance` is only an
     estimate."""
 
 
@@ -413,14 +413,14 @@ class BreakerTripped(Event, frozen=True, kw_only=True):
     reason: Label = ""
     """For the breakers `custom` and `custom_failed`: the function in the user's risk file, with its explanation or its
     error. For other breakers it is set only if they were extended without a new breach, and says why."""
-    action: BreakerAction = "stop"
+    response: BreakerResponse = "stop"
     """What the breaker does until it resets. `stop` blocks entries, `close` also closes positions, `ask` makes entries
     wait for a person's confirmation, and `alert` only warns."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
-        if self.action == "stop":
-            force_setattr(self, "action", "stop")
+        if self.response == "stop":
+            force_setattr(self, "response", "stop")
 
 
 class BreakerReset(Event, frozen=True, kw_only=True):
@@ -430,13 +430,13 @@ class BreakerReset(Event, frozen=True, kw_only=True):
     """Name of the breaker."""
     reason: Literal["cooldown", "new_day", "operator", "answered"]
     """What reset the breaker. `answered` means that a strategy which had stopped responding responds again."""
-    action: BreakerAction = "stop"
+    response: BreakerResponse = "stop"
     """What the breaker did while it was tripped."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
-        if self.action == "stop":
-            force_setattr(self, "action", "stop")
+        if self.response == "stop":
+            force_setattr(self, "response", "stop")
 
 
 class ConfirmationRequested(Event, frozen=True, kw_only=True):

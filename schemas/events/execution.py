@@ -30,7 +30,7 @@ from quorum.schemas.fields import (
 
 Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
-OrderRole = Literal["entry", "exit", "stop", "target"]
+OrderRole = Literal["entry", "exit", "stop", "take_profit"]
 Auction = Literal["open", "close"]
 TimeInForce = Literal["gtc", "ioc", "post_only", "open", "close"]
 """With `open` or `close`, an order trades only in that auction."""
@@ -40,7 +40,7 @@ ExitKind = Literal[
     "trailing_stop",
     "break_even_stop",
     "rule_stop",
-    "rule_target",
+    "rule_take_profit",
     "time_exit",
     "early_exit",
     "scale_out",
@@ -56,7 +56,7 @@ EXTERNAL = "external/"
 LIQUIDATION, SETTLEMENT = f"{EXTERNAL}liquidation", f"{EXTERNAL}settlement"
 """How the `order` of a fill begins if the venue closed the position itself."""
 _TAKER: Literal["taker"] = "taker"
-PASSED = "the price has passed its stop or target"
+PASSED = "the price has passed its stop or take-profit"
 """Reason for which the simulated exchange cancels an entry that would be closed at once."""
 AT_LIMIT = "the position would be worth more than max_notional"
 """Reason for which it cancels the rest of an entry whose price has risen."""
@@ -111,7 +111,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Quantity to trade, in shares, coins or contracts."""
     role: OrderRole
     """What the order is for. An `entry` opens or enlarges a position, and an `exit` reduces or closes it. `stop` is a
-    stop-loss, and `target` a take-profit."""
+    stop-loss, and `take_profit` a take-profit."""
     approval: Name
     """Id of the `TradeApproved` that allows this order."""
     limit_price: DecimalLevel | None = None
@@ -354,3 +354,8 @@ def ends_order(answer: OrderAnswer) -> bool:
 def forced_by(order: str) -> str:
     """Return `liquidation` or `settlement` if a fill's order id shows that the venue forced the trade; else ""."""
     return order.split("/")[1] if order.startswith((LIQUIDATION, SETTLEMENT)) else ""
+
+
+def role_name(role: OrderRole) -> str:
+    """Return an order's role as it is written in a sentence, such as "take-profit"."""
+    return role.replace("_", "-")

@@ -7,7 +7,7 @@ from quorum.schemas.fields import Blob, Count, Label, Name, Note, SettingsText
 
 
 class BookChanged(Event, frozen=True, kw_only=True):
-    """The book runs with these settings from journal entry `seq` on."""
+    """The book runs with these settings from journal record `seq` on."""
 
     settings: SettingsText
     """All settings of the book, as JSON."""
@@ -28,7 +28,7 @@ class BookRetired(Event, frozen=True, kw_only=True):
 
 
 class SoftwareChanged(Event, frozen=True, kw_only=True):
-    """Records which version of Quorum makes the book's decisions after journal entry `seq`.
+    """Records which version of Quorum makes the book's decisions after journal record `seq`.
 
     The process that runs the book writes this event. Unlike a decision, it cannot be recomputed from the journal.
     """

@@ -27,7 +27,7 @@ class AlertRaised(Event, frozen=True, kw_only=True):
 
 
 class ProcessingFailed(Event, frozen=True, kw_only=True):
-    """Quorum's trading logic raised an exception, and the book has stopped at journal entry `seq`.
+    """Quorum's trading logic raised an exception, and the book has stopped at journal record `seq`.
 
     The book never skips an event that it cannot process. `cause` is that event.
     """
@@ -39,7 +39,7 @@ class ProcessingFailed(Event, frozen=True, kw_only=True):
 
 
 class StateSaved(Event, frozen=True, kw_only=True):
-    """A snapshot of a book's trading state after journal entry `seq`, from which a restart can continue."""
+    """A snapshot of a book's trading state after journal record `seq`, from which a restart can continue."""
 
     state: bytes
     """The encoded snapshot. It may exceed the size limit in the JSON Schema. A snapshot that is too large for one Kafka
@@ -49,11 +49,11 @@ class StateSaved(Event, frozen=True, kw_only=True):
 
 
 class AccountSaved(StateSaved, frozen=True, kw_only=True):
-    """A snapshot of a book's simulated account in paper trading, after journal entry `seq`."""
+    """A snapshot of a book's simulated account in paper trading, after journal record `seq`."""
 
 
 class StrategySaved(StateSaved, frozen=True, kw_only=True):
-    """A snapshot of a live strategy, including its copy of the book's state, after journal entry `seq`."""
+    """A snapshot of a live strategy, including its copy of the book's state, after journal record `seq`."""
 
 
 class PositionValue(Record, frozen=True, kw_only=True):
@@ -90,7 +90,7 @@ class BookValue(Record, frozen=True, kw_only=True):
 
 
 class JournalProcessed(Event, frozen=True, kw_only=True):
-    """A progress report: the book has processed its inputs up to and including journal entry `seq`.
+    """A progress report: the book has processed its inputs up to and including journal record `seq`.
 
     All decisions that follow from those inputs have been published.
     """

@@ -119,7 +119,7 @@ class TargetsStated(Event, frozen=True, kw_only=True):
     """Unit of the sizes. With `fraction`, 1 is a full position as the book's `risk` settings size it. With `weight`, 1
     is all of the book's equity."""
     saw: Count = 0
-    """`seq` of the last journal entry that the strategy had read. A program that does not read the journal sets
+    """`seq` of the last journal record that the strategy had read. A program that does not read the journal sets
     `bar_end` instead."""
     bar_end: TimeOrZero = 0
     """`occurred_at` of the newest bar or tick that the strategy had seen. If that is more than two bars ago, the

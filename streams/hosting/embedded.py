@@ -39,7 +39,7 @@ class EmbeddedProcess(Process):
         self._store, self._clock = self.opened.enter_context(closing(self.event_log.store)), SteadyClock()
 
     def resume(self) -> int:
-        """Lock the log if it exists, and return the number of the last journal entry that the desk processed, or 0.
+        """Lock the log if it exists, and return the number of the last journal record that the desk processed, or 0.
 
         Raises QuorumError if another process runs the book.
         """

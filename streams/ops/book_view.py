@@ -78,9 +78,9 @@ class BookView(msgspec.Struct, kw_only=True):
     is_down: bool = False
     """Whether no process runs this book's SQLite log. On Kafka, only a silent journal shows that a book is down."""
     begun_at: int = 0
-    """Time at which its first journal entry was observed, in ns; 0 if unknown."""
+    """Time at which its first journal record was observed, in ns; 0 if unknown."""
     seq: int | None = None
-    """Last journal entry that the desk has processed."""
+    """Last journal record that the desk has processed."""
     gross_quantity: Decimal | None = None
     """Sum of the absolute position quantities that the desk reported at entry `seq`, used as a checksum."""
     desk_positions: dict[str, Decimal] | None = None
@@ -93,7 +93,7 @@ class BookView(msgspec.Struct, kw_only=True):
     locked: tuple[str, ...] = ()
     """Instruments in which the book awaits a new signal. `manual` lists those left to an operator."""
     position_seq: int = 0
-    """Journal entry of the newest change of a position."""
+    """Journal record of the newest change of a position."""
     changes: dict[str, PositionChanged] = {}
     """The newest change of each instrument's position, even if that has closed it."""
     journal_seq: int | None = None
@@ -136,7 +136,7 @@ class BookView(msgspec.Struct, kw_only=True):
     """One-way latency of the simulated exchange, in ns."""
     mark_every_ns: int = NS_PER_MIN
     capital: dict[int, Decimal] = {}
-    """The setting `cash`, by the journal entry from which it applies."""
+    """The setting `cash`, by the journal record from which it applies."""
 
     def take_settings(self, event: BookChanged) -> None:
         """Update the view's accounts, instruments and cash from new settings, even if a newer version wrote them."""
@@ -253,7 +253,7 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def lag(self) -> int | None:
-        """Return how many journal entries the desk has not processed; None if unknown."""
+        """Return how many journal records the desk has not processed; None if unknown."""
         if self.seq is None or self.journal_seq is None:
             return None
         return max(0, self.journal_seq - self.seq)

@@ -103,7 +103,7 @@ def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
             yield f"  the portfolio rebalances with the next {when}, and closes positions that it does not want"
     elif is_replaced:
         if new.strategy is None or (before.strategy.is_hosted and old is None):
-            yield "  the new rule takes over open positions; they keep their stops and targets"
+            yield "  the new rule takes over open positions; they keep their stops and take-profits"
         elif old and old.definition.name == new.strategy.definition.name:
             yield (
                 "  the new rule continues from the position that the old one wanted; its next answer may move stops"

@@ -43,10 +43,10 @@ class Outcome(msgspec.Struct, frozen=True):
     """Progress of a command."""
 
     seq: int = 0
-    """Number of the command's journal entry; 0 if no sequencer has processed the command."""
+    """Number of the command's journal record; 0 if no sequencer has processed the command."""
     refused: str = ""
     taken_seq: int = 0
-    """Last journal entry that the desk has processed."""
+    """Last journal record that the desk has processed."""
     stopped: str = ""
     """Why the desk processes no entries; empty if it does."""
     left: tuple[str, ...] = ()
@@ -101,7 +101,7 @@ class Outcome(msgspec.Struct, frozen=True):
     def sentence(self, event: Command, wait_s: float) -> str:
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
         kind, book, after = f"The {NAMES.get(type(event), 'command')}", event.key, f"after {wait_s:g} s"
-        entry = f"{kind} for {book} is recorded (journal entry {self.seq:,})"
+        entry = f"{kind} for {book} is recorded (journal record {self.seq:,})"
         still_open = UNPROCESSED_KILL if isinstance(event, KillSwitchPulled) else ""
         match self.status:
             case "refused":

@@ -24,7 +24,7 @@ from quorum.schemas.events.control import (
     WriteOffRequested,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import OrderRequested, role_name
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import BOOKS, EXECUTORS, FILL_TOPICS, ORDERS, PROGRESS, TOPIC_OF
@@ -61,7 +61,7 @@ def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool
 
 
 def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float) -> Outcome:
-    """Follow the book until the command, its journal entry `seq`, has taken effect or the time is up."""
+    """Follow the book until the command, its journal record `seq`, has taken effect or the time is up."""
     try:
         return _follow(event_log, event, seq, until)
     except event_log.errors as error:  # to the caller, that would mean that nothing was sent
@@ -133,13 +133,13 @@ def _desk_refusal(event_log: EventLog, event: Command, seq: int) -> str:
 
 
 def _answers(event_log: EventLog, kind: type[E], event: Command, seq: int) -> Iterator[E]:
-    """Yield the events of a type that a command has caused. `seq` is its journal entry."""
+    """Yield the events of a type that a command has caused. `seq` is its journal record."""
     emitted = emitted_at(event_log, TOPIC_OF[kind], event.key, seq)
     return (each for each in emitted if isinstance(each, kind) and each.cause == event.id)
 
 
 def emitted_at(event_log: EventLog, topic: str, book: str, seq: int, last: int = 0) -> Iterator[Event]:
-    """Yield the events on a topic that followed from a book's journal entry `seq`, or from there to `last`."""
+    """Yield the events on a topic that followed from a book's journal record `seq`, or from there to `last`."""
     for own in islice(event_log.newest(topic, book), MAX_ANSWER_BLOCKS):
         yield from (each for each in own if seq <= each.seq <= max(seq, last))
         if any(0 < each.seq < seq for each in own):
@@ -152,7 +152,10 @@ def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns(), bans=False)):
         return ("possibly orders or positions that only the venue knows",)
     known = (each.order for each in islice(view.projection.orders.values(), MAX_NAMED_ORDERS))
-    named = [f"the {each.role} to {each.side} {each.quantity:f} {each.instrument} (order {each.id})" for each in known]
+    named = [
+        f"the {role_name(each.role)} to {each.side} {each.quantity:f} {each.instrument} (order {each.id})"
+        for each in known
+    ]
     if rest := orders - len(named):
         named.append(f"{rest} {'more' if named else 'working'} order{'s' if rest > 1 else ''}")
     return (*held, *named)

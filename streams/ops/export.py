@@ -83,7 +83,7 @@ def copy_log(
         for entry in takewhile(lambda each: each.seq <= last, entries):
             if entry.seq != seq + 1:
                 raise DivergedError(
-                    f"{event_log.where}: journal entries of {name} are missing between {seq} and {entry.seq}"
+                    f"{event_log.where}: journal records of {name} are missing between {seq} and {entry.seq}"
                 )
             seq = entry.seq
             if market_data or type(entry) not in MARKET_EVENTS:

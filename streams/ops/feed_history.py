@@ -18,8 +18,8 @@ from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed
 from quorum.storage.warm_up_events import LiveHistory, bar_tables, end_of
 
@@ -76,7 +76,7 @@ def history_ends(histories: Iterable[HistoryGiven]) -> dict[Stream, Newest]:
     for each in histories:
         ends[BarClosed, each.instrument] = Newest(end_of(each), each.id, each.bars[-1].close)
         if each.adjusted_until > end_of(each):
-            ends[ActionTaken, each.instrument] = Newest(each.adjusted_until, each.id)
+            ends[CorporateActionTaken, each.instrument] = Newest(each.adjusted_until, each.id)
     return ends
 
 

@@ -15,7 +15,6 @@ from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import PROJECTED
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -25,6 +24,7 @@ from quorum.schemas.events.control import (
     TradeConfirmed,
     TradeRequested,
 )
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import (
     BreakerReset,
     BreakerTripped,
@@ -97,7 +97,7 @@ class Overview:
         """Copied orders that wait for an answer. With a new secret, those that ended long ago are copied too."""
 
     def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
-        """Update the last journal entry of each book. `written_at` is when the last record was written, in ns."""
+        """Update the last journal record of each book. `written_at` is when the last record was written, in ns."""
         for book, seq in seqs.items():
             view = self._view(book)
             view.journal_seq = max(seq, view.journal_seq or 0)
@@ -192,7 +192,7 @@ class Overview:
             for each in (event, *self._early.pop((view.book, event.id), ())):
                 view.projection.apply(each)
 
-    def on_action_applied(self, view: BookView, event: ActionApplied) -> None:
+    def on_corporate_action_applied(self, view: BookView, event: CorporateActionApplied) -> None:
         if (view.book, "action", event.id) not in self._known:
             self._known.add((view.book, "action", event.id))
             view.projection.apply(event)

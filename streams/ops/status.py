@@ -98,7 +98,7 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
     positions_known: bool
     """False if the positions shown may not be the desk's, as after a loss of `portfolio`."""
     lag: int | None
-    """Number of journal entries that the desk has not processed."""
+    """Number of journal records that the desk has not processed."""
     manual: tuple[str, ...]
     """Instruments that the strategy leaves alone because of a manual trade; at most 20."""
     locked: tuple[str, ...]
@@ -235,7 +235,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "cash": None if view.cash is None else str(view.cash),
         "positions": {name: str(quantity) for name, quantity in view.positions.items()},
         "breakers": {name: trip.until for name, trip in breakers.items()},
-        "breaker_actions": {name: trip.action for name, trip in breakers.items()},
+        "breaker_responses": {name: trip.response for name, trip in breakers.items()},
         "orders": msgspec.to_builtins([each.order for each in projection.orders.values()]),
         "confirmations": msgspec.to_builtins(view.waiting(now)),
         "alert": msgspec.to_builtins(view.current_alert),
@@ -263,7 +263,7 @@ def _about_workers(view: BookView, state: State, now: int) -> str:
 
 
 def _about_halt(trips: Iterable[BreakerTripped]) -> str:
-    halting = [each for each in trips if each.action in HALTING]
+    halting = [each for each in trips if each.response in HALTING]
     end = "ends by itself" if all(each.until for each in halting) else "waits for an operator: read its alert first"
     return f"the halt by {', '.join(sorted({each.rule for each in halting}))} {end}"
 

@@ -188,7 +188,7 @@ class RehearsalSequencer(Part):
         self._strategy.answer(now, lambda targets: self._advance([targets]))
 
     def _step(self) -> None:
-        """Journal the next event by time and rank: an input, an answer, targets, or a clock tick."""
+        """Journal the next event by time and rank: an input, an answer, targets, or a clock event."""
         next_input = self._next_input()
         answer = self._answers[0] if self._answers else None
         clock = (self._desk.due or NEVER, CLOCK_RANK)

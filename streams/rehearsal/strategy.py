@@ -18,7 +18,7 @@ from quorum.strategies.host.strategy import Journal
 
 
 class RehearsalStrategy:
-    """Runs a book's strategy and risk file on a rehearsal's journal entries. Their exceptions are not caught."""
+    """Runs a book's strategy and risk file on a rehearsal's journal records. Their exceptions are not caught."""
 
     def __init__(self, book: Book) -> None:
         """Load the book's files. Raises BookError if one does not fit the book."""

@@ -49,7 +49,7 @@ def refusal(record: Record, key: str, reason: str, now: int) -> RecordRefused:
 
 
 class EntryHead(msgspec.Struct, gc=False):
-    """The fields that a journal entry has in every version."""
+    """The fields that a journal record has in every version."""
 
     type: str
     id: str

@@ -53,7 +53,7 @@ def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> 
     for event in events:
         after = only(PositionChanged, scene.send(event))
         trading.add(event, after, Reason(after.order))
-    assert cancels(scene.emitted) == {orders["stop"].id, orders["target"].id}
+    assert cancels(scene.emitted) == {orders["stop"].id, orders["take_profit"].id}
     assert "AlertRaised" not in kinds(scene.emitted)
     assert [trip.net for trip in trading.closed] == [after.cash - 100_000] == [-200 - 3 + Decimal("179.1") + 1]
     assert not trading.open()

@@ -19,7 +19,7 @@ from quorum.agents.goals.moves import ANY_PRICE, Tighten
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError, StoppedError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from tests.support.agents.answers import filled, wants
 from tests.support.agents.breakers import Stage
@@ -61,7 +61,7 @@ def use_the_breaker() -> None:
     assert [(trip.rule, trip.key, trip.value, trip.limit) for trip in stage.trips()] == [("fee", BTC, 11, 10)]
     assert only(TradeRejected, stage.send(wants(3, "short"))).reason == "breaker"
     assert stage.order(3, key=ETH).role == "entry"
-    for wrong in ({"max_fee": -1}, {"actions": {"fee": "close"}}):
+    for wrong in ({"max_fee": -1}, {"responses": {"fee": "close"}}):
         with pytest.raises(BookError, match="max_fee"):
             make_book(breakers=wrong)
 
@@ -88,7 +88,7 @@ def use_the_exits() -> None:
 def use_the_exit_with_state() -> None:
     position = Position({"close_stalled_min": 2})
     assert [position.trade_at(price) for price in (102, 101)] == [[], []]
-    position.send(make_input(ActionTaken, position.minute, BTC, action="split", per_share=2.0))
+    position.send(make_input(CorporateActionTaken, position.minute, BTC, action="split", per_share=2.0))
     assert position.trade_at(51.5) == [], "it beats 102 before the split"
     position.restart()
     assert [position.trade_at(price) for price in (51, 51.2)] == [[], ["early exit 200"]]
@@ -105,7 +105,7 @@ def read_the_reference() -> None:
     pages = documents()
     sections = settings_in(json.loads(pages["book.schema.json"]))
     breakers, exits = settings_in(sections["breakers"]), settings_in(sections["exits"])
-    assert "fee" in breakers["actions"]["propertyNames"]["enum"]
+    assert "fee" in breakers["responses"]["propertyNames"]["enum"]
     for setting in (breakers["max_fee"], exits["close_at_atr"]):
         assert setting["minimum"] > 0
         assert setting["description"] in pages["reference/settings.md"]

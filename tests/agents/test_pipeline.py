@@ -15,7 +15,7 @@ from tests.support.agents.trading import set_position
 
 
 def two_at_once(**sections: Any) -> list[Event]:
-    """Settle questions on two instruments at the same clock tick, by the fallback model's votes."""
+    """Settle questions on two instruments at the same clock event, by the fallback model's votes."""
     book = make_book([BTC, ETH], analysts={"every_min": 1}, consensus={"fallback": "m0"}, **sections)
     scene = Scene(book)
     scene.record(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
@@ -36,7 +36,7 @@ def test_the_second_of_two_simultaneous_entries_hits_the_daily_limit() -> None:
 
 
 def test_a_tick_that_is_delivered_twice_never_repeats_the_id_of_an_answer() -> None:
-    scene = Scene(target_book(breakers={"max_drawdown_pct": 1, "actions": {"drawdown": "alert"}}))
+    scene = Scene(target_book(breakers={"max_drawdown_pct": 1, "responses": {"drawdown": "alert"}}))
     scene.send(clock(0), bar(1, 100.0))
     set_position(scene, "long")
     first = scene.send(trade(2, 50.0, 7))

@@ -229,7 +229,7 @@ def test_an_operators_limit_is_kept_unless_new_settings_change_it() -> None:
 def test_only_a_looser_setting_loosens_an_operators_limit(
     name: str, old: float | None, commanded: float, new: float | None, expected: float | None
 ) -> None:
-    stage, strategy = Stage(), {"stop_atr": 1.0, "target_atr": 4.0}
+    stage, strategy = Stage(), {"stop_atr": 1.0, "take_profit_atr": 4.0}
     stage.change(1, risk={name: old}, strategy=strategy)
     stage.send(rules(2, **{name: commanded}))
     stage.change(3, risk={name: new}, strategy=strategy)

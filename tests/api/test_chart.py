@@ -23,7 +23,7 @@ from quorum.reports.pages.tear_sheet import read_tear_sheet
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
@@ -72,7 +72,7 @@ def test_a_line_has_the_values_that_the_rule_logged_also_after_a_dividend(folder
     chart = drawn(timeline)
     by_time = dict(zip(chart.candles.time_s, chart.lines[0].values, strict=True))
     answer = timeline.of(PositionWanted)[-1]
-    assert answer.observed_at > timeline.of(ActionApplied)[1].observed_at
+    assert answer.observed_at > timeline.of(CorporateActionApplied)[1].observed_at
     assert answer.reason.endswith(f"strength {by_time[candle_of(answer.observed_at, 86_400)]:.6g}")
 
 

@@ -25,7 +25,7 @@ def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> N
         "fault: kill",
         "zombie",
         "TargetsStated",
-        "ActionApplied",
+        "CorporateActionApplied",
         "held for the open",
         "several currencies",
         "log: caught up",

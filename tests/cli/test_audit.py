@@ -26,7 +26,7 @@ def test_audit_proves_the_golden_session(copy: Path) -> None:
     assert (result.code, result.err) == (0, "")
     first, *listed = result.out.splitlines()
     assert re.fullmatch(
-        rf"{copy}: \d+ derived events rebuilt from 228 market events and \d+ journal entries, every byte equal", first
+        rf"{copy}: \d+ derived events rebuilt from 228 market events and \d+ journal records, every byte equal", first
     )
     assert (listed[0], "taken on trust:" in listed) == ("proven:", True)
 
@@ -48,11 +48,11 @@ def test_a_run_on_several_adjusted_files_passes_from_any_folder(
 @pytest.mark.parametrize(
     ("file", "old", "new", "error"),
     [
-        ("orders.jsonl", '"quantity":"', '"quantity":"9', r"orders\.jsonl differs at journal entry \d+"),
+        ("orders.jsonl", '"quantity":"', '"quantity":"9', r"orders\.jsonl differs at journal record \d+"),
         ("orders.jsonl", '"quantity":"', '"quantity":"9', r'.* \{"quantity":"9([\d.]+)"\}, .* \{"quantity":"\1"\}$'),
-        ("orders.jsonl", '"quantity":"', '"quantity":', r"orders\.jsonl differs at journal entry \d+"),
-        ("journal.jsonl", '"action":"BUY"', '"action":"SELL"', r"journal\.jsonl differs at journal entry \d+"),
-        ("signals.jsonl", '{"type"', '{ "type"', r"signals\.jsonl differs at journal entry \d+"),
+        ("orders.jsonl", '"quantity":"', '"quantity":', r"orders\.jsonl differs at journal record \d+"),
+        ("journal.jsonl", '"action":"BUY"', '"action":"SELL"', r"journal\.jsonl differs at journal record \d+"),
+        ("signals.jsonl", '{"type"', '{ "type"', r"signals\.jsonl differs at journal record \d+"),
     ],
 )
 def test_a_tampered_log_exits_1_and_names_the_first_difference(
@@ -92,7 +92,7 @@ def test_rejects_a_run_with_a_missing_or_truncated_file(copy: Path) -> None:
     journal = copy / "log" / "journal.jsonl"
     content = journal.read_bytes()
     journal.write_bytes(content[:-20])
-    assert refusal(*args).startswith(f"{journal}: its last line is not a journal entry")
+    assert refusal(*args).startswith(f"{journal}: its last line is not a journal record")
     journal.write_bytes(content)
     (copy / "log" / "orders.jsonl").unlink()
     assert "orders.jsonl: missing" in refusal(*args)

@@ -146,9 +146,9 @@ def test_a_mistake_is_refused_before_any_connection(command: str, named: str, mo
         ("control trade btc A@x auto", "UnlockRequested", {"instrument": "A@x"}),
         ("control write-off btc A@x --price 2", "WriteOffRequested", {"instrument": "A@x", "price": 2}),
         (
-            "control trade btc A@x short --max-quantity 1 --limit 3 --stop 4 --target 2",
+            "control trade btc A@x short --max-quantity 1 --limit 3 --stop 4 --take-profit 2",
             "TradeRequested",
-            {"target": "short", "max_quantity": 1, "limit_price": 3, "stop_price": 4, "target_price": 2},
+            {"target": "short", "max_quantity": 1, "limit_price": 3, "stop_price": 4, "take_profit_price": 2},
         ),
         ("models promote btc m", "PromotionRequested", {"model": "m"}),
         ("models demote btc m", "DemotionRequested", {"model": "m"}),

@@ -41,7 +41,7 @@ def test_a_new_book_pays_the_open_and_its_stated_slippage(tmp_path: Path, first:
     "wants",
     [
         IN_AND_OUT,
-        "Want(LONG, stop=bar.close * 0.98, target=bar.close * 1.03) if not last else last",
+        "Want(LONG, stop=bar.close * 0.98, take_profit=bar.close * 1.03) if not last else last",
         "Want(SHORT, limit=bar.close * 1.01) if bar.close > bar.open else FLAT",
         "Want(LONG, trail_pct=2.0) if bar.close > bar.open else last",
     ],

@@ -152,6 +152,8 @@ def test_set_outranks_a_variable_and_is_recorded_for_the_audit(monkeypatch: pyte
         ("risk.ordr_pct=5", "did you mean order_pct?"),
         ("rsk.order_pct=5", "did you mean risk?"),
         ("order_pct=5", "did you mean risk.order_pct?"),
+        ("strategy.target_atr=3", "did you mean strategy.take_profit_atr?"),
+        ("breakers.actions={}", "did you mean breakers.responses?"),
         ("instruments.9.lot_size=1", "instruments.9.lot_size is not a setting"),
         ("risk.order_pct=five", "risk.order_pct"),
         ("risk.order_pct", "PATH=VALUE"),

@@ -16,7 +16,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum import replay
+from quorum import backtest
 from quorum.agents.desk import Desk
 from quorum.connectors.environment import VARIABLES, keys_restored, withhold_keys
 from quorum.connectors.files.trust import is_own_folder, is_trusted, may_run_live
@@ -266,7 +266,7 @@ def test_starting_a_book_lets_workers_run_it_without_keys_even_if_only_its_pickl
 @pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 def test_a_notebook_gets_its_keys_back() -> None:
     write_book("model")
-    replay("book.yaml")
+    backtest("book.yaml")
     assert (saw_key(), os.environ["OPENAI_API_KEY"]) == (False, KEY)
 
 

@@ -137,12 +137,12 @@ def test_a_smaller_size_shows_the_first_difference_and_what_it_led_to() -> None:
 
 def test_exits_memory_lessons_sizing_and_actions_can_be_turned_on_and_off() -> None:
     on = ["exits.max_hold_min=5", "rag.min_similar_trades=4", "lessons.learn=true", "risk.sizing=kelly"]
-    on += ["breakers.max_drawdown_pct=9", "breakers.actions.drawdown=close"]
+    on += ["breakers.max_drawdown_pct=9", "breakers.responses.drawdown=close"]
     succeeds("replay", "run", *(f"--set={each}" for each in on), "--out", "on")
     book = Finished.read(Path("on")).book
     assert (book.exits.max_hold_min, book.lessons.learn, book.risk.sizing) == (5, True, "kelly")
-    assert (book.rag, book.breakers.action("drawdown")) == (RagSettings(min_similar_trades=4), "close")
-    succeeds("replay", "on", "--set=rag=false", "--set=breakers.actions.drawdown=null", "--out", "off")
+    assert (book.rag, book.breakers.response("drawdown")) == (RagSettings(min_similar_trades=4), "close")
+    succeeds("replay", "on", "--set=rag=false", "--set=breakers.responses.drawdown=null", "--out", "off")
     book = Finished.read(Path("off")).book
-    assert (book.rag, book.breakers.actions) == (None, {})
+    assert (book.rag, book.breakers.responses) == (None, {})
     assert "neither true nor false" in refusal("replay", "run", "--set=rag=off")

@@ -31,7 +31,7 @@ def _in_one_folder(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest
 
 
 def fills(bars: Any = BARS, **given: Any) -> list[tuple[Any, ...]]:
-    rows = quorum.replay(bars=bars, venue=FREE, **given).fills.to_pylist()
+    rows = quorum.backtest(bars=bars, venue=FREE, **given).fills.to_pylist()
     assert rows
     return [(str(x["timestamp"]), x["instrument"], x["action"], x["quantity"], x["price"]) for x in rows]
 

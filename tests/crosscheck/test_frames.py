@@ -7,14 +7,14 @@ import pytest
 import quorum
 from tests.support.cli.commands import EXAMPLES
 
-ALWAYS_IN = {"mode": "advisory", "stop_atr": None, "target_atr": None}
+ALWAYS_IN = {"mode": "advisory", "stop_atr": None, "take_profit_atr": None}
 
 
 @pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 @pytest.mark.parametrize("library", ["pandas", "polars"])
 def test_a_data_frame_keeps_rows_times_and_missing_values(library: str, tmp_path: Path) -> None:
     module = pytest.importorskip(library, reason=f"{library} is installed by `make crosscheck`")
-    run = quorum.replay(
+    run = quorum.backtest(
         EXAMPLES / "btc.yaml",
         rule="ema_trend",
         strategy=ALWAYS_IN,

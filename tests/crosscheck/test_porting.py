@@ -32,7 +32,7 @@ def beside(**columns: Any) -> Any:
 
 
 def caveats(**arguments: Any) -> str:
-    return " ".join(quorum.replay(**{"bars": ONE} | arguments).caveats)
+    return " ".join(quorum.backtest(**{"bars": ONE} | arguments).caveats)
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_the_terms_of_other_engines_mean_what_they_do_there(theirs: Any, ours: A
 )
 def test_a_column_that_would_be_lost_is_refused(rule: Any, refusal: str) -> None:
     with pytest.raises(QuorumError, match=refusal):
-        quorum.replay(bars=ONE, rule=rule)
+        quorum.backtest(bars=ONE, rule=rule)
 
 
 def test_at_the_same_close_the_bar_of_a_stop_opens_no_trade() -> None:
@@ -88,7 +88,7 @@ def test_a_signal_of_two_holds_twice_the_equity() -> None:
     expected = rebalanced((2.0 * UP[UP.ne(UP.shift())]).to_frame("AAA").assign(KEY=0, T=0))
     assert fills(bars={"AAA": ONE}, signal=2 * UP) == expected
     with pytest.raises(QuorumError, match="`risk` states a size"):
-        quorum.replay(bars=ONE, signal=2 * UP, risk={"order_pct": 10})
+        quorum.backtest(bars=ONE, signal=2 * UP, risk={"order_pct": 10})
 
 
 def test_the_turn_of_the_month_follows_from_the_calendar() -> None:
@@ -110,7 +110,7 @@ def test_a_resting_entry_that_grows_stays_one_order(term: str, price: int, low: 
         return Want(min(bar.day, 3) / 10, stop=30, **{term: price})
 
     bars = ONE[:4].assign(Open=50, Close=50, Low=[50, 50, 50, low], High=[50, 50, 50, high])
-    assert quorum.replay(bars=bars, rule=grows).fills.to_pandas().quantity.tolist() == [30_000 / max(price, 50)]
+    assert quorum.backtest(bars=bars, rule=grows).fills.to_pandas().quantity.tolist() == [30_000 / max(price, 50)]
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,7 @@ def test_a_likely_mistake_gets_a_caveat(arguments: dict[str, Any], caveat: str) 
 @pytest.mark.parametrize("zone", [None, "Europe/Berlin"])
 def test_weeks_that_pandas_labels_by_their_sundays_end_there(zone: str | None) -> None:
     bars = stock(3, pd.date_range("2023-01-08", periods=20, freq="W", tz=zone))
-    run = quorum.replay(bars=bars, signal=bars.Close > 0)
+    run = quorum.backtest(bars=bars, signal=bars.Close > 0)
     (fill,) = run.fills.to_pylist()
     assert f"{fill['timestamp']:%F}" == "2023-01-09"
     assert "last days of their weeks" in run.caveats[0]

@@ -29,7 +29,7 @@ def market(index: Any, seed: int = 0) -> Any:
 
 
 def trend(bars: Any, **changes: Any) -> Run:
-    return quorum.replay(bars=bars, signal=bars.close > bars.close.rolling(20).mean(), **changes)
+    return quorum.backtest(bars=bars, signal=bars.close > bars.close.rolling(20).mean(), **changes)
 
 
 @pytest.mark.parametrize(("days", "periods"), [("B", 252), ("D", 365)])
@@ -72,7 +72,7 @@ def test_the_cash_rate_is_the_risk_free_rate() -> None:
 def test_a_book_that_holds_a_stock_has_its_returns_under_its_dates(zone: str | None, hours: list[int]) -> None:
     days = pd.bdate_range("2023-03-06", periods=40, tz=zone)  # New York and Sydney change their clocks
     bars = market(pd.DatetimeIndex([day + pd.Timedelta(hours=hour) for day in days for hour in hours]))
-    run = quorum.replay(bars=bars, signal=np.ones(len(bars)), venue=FREE)
+    run = quorum.backtest(bars=bars, signal=np.ones(len(bars)), venue=FREE)
     own = bars.close.groupby(bars.index.normalize()).last().pct_change()
     assert list(run.positions.to_pandas().index) == list(days)
     for returns in (run.returns.to_pandas(), run.equity.to_pandas().equity.pct_change()):
@@ -84,7 +84,7 @@ def test_a_book_that_holds_a_stock_has_its_returns_under_its_dates(zone: str | N
 @pytest.mark.parametrize("period", ["W-MON", "W-FRI", "W", "MS", "ME"])
 def test_weeks_months_and_symbols_keep_their_labels(period: str) -> None:
     bars = market(pd.date_range("2021-01-01", periods=30, freq=period))
-    run = quorum.replay(bars={"BTC-USD": bars}, signal=bars.close > 0, venue=FREE)
+    run = quorum.backtest(bars={"BTC-USD": bars}, signal=bars.close > 0, venue=FREE)
     own = bars.close.pct_change().dropna()
     assert (run.returns.to_pandas() - own).tolist() == pytest.approx([0] * 29, abs=1e-4)
     assert run.positions.to_pandas()["BTC-USD"].tolist() == pytest.approx([0] + [1] * 29, abs=1e-3)

@@ -80,7 +80,7 @@ def test_a_signal_of_any_shape_ends_as_in_backtesting_py(shape: str) -> None:
     follower = type("Follower", (backtesting.Strategy,), {"init": lambda _: None, "next": step})
     theirs = backtesting.Backtest(ONE, follower, cash=100_000).run()
     bars, signal = SIGNALS[shape]()
-    assert api.replay(bars=bars, signal=signal, **FREE).summary.end_equity == pytest.approx(
+    assert api.backtest(bars=bars, signal=signal, **FREE).summary.end_equity == pytest.approx(
         theirs["Equity Final [$]"], abs=0.005
     )
 
@@ -116,7 +116,7 @@ def test_closes_trade_at_the_next_close_or_on_request_at_the_same() -> None:
 def test_a_month_that_ends_on_a_sunday_trades_on_monday_and_says_so() -> None:
     weights = (YAHOO.Close.resample("ME").last().rank(axis=1) / 6)[:-1]
     assert fills(bars=YAHOO, weights=weights) == fills(bars=YAHOO, weights=weights.to_period()) == rebalanced(weights)
-    assert "2023-04-30" in api.replay(bars=YAHOO, weights=weights).caveats[0]
+    assert "2023-04-30" in api.backtest(bars=YAHOO, weights=weights).caveats[0]
 
 
 def test_a_month_that_begins_on_a_saturday_waits_for_the_close_of_monday() -> None:
@@ -134,7 +134,7 @@ def test_an_instrument_without_a_bar_on_the_day_still_gets_its_weight() -> None:
 
 
 def test_a_weight_before_a_listing_is_named() -> None:
-    assert "T has a weight on 2023-03-06" in api.replay(bars=STOCKS, weights=WEIGHTS.fillna(0.1)).caveats[0]
+    assert "T has a weight on 2023-03-06" in api.backtest(bars=STOCKS, weights=WEIGHTS.fillna(0.1)).caveats[0]
 
 
 def test_each_instrument_follows_its_own_signal() -> None:
@@ -145,7 +145,7 @@ def test_each_instrument_follows_its_own_signal() -> None:
 
 def test_an_adjusted_close_pays_dividends() -> None:
     paying = ONE.assign(**{"Adj Close": ONE.Close * np.where(DAYS[30] > DAYS, 0.99, 1)})
-    plain, paid = (api.replay(bars=pd.concat({"AAA": x}, axis=1), signal=UP | True, **FREE) for x in (ONE, paying))
+    plain, paid = (api.backtest(bars=pd.concat({"AAA": x}, axis=1), signal=UP | True, **FREE) for x in (ONE, paying))
     dividend = 100_000 // ONE.Close.iloc[0] * ONE.Close.iloc[29] / 100
     assert paid.summary.end_equity - plain.summary.end_equity == pytest.approx(dividend, rel=0.01)
 
@@ -186,14 +186,14 @@ def test_a_series_is_never_read_before_the_bar_of_its_label_or_its_day_has_ended
 )
 def test_what_cannot_be_aligned_is_named(arguments: dict[str, Any], refusal: str) -> None:
     with pytest.raises(api.QuorumError, match=refusal):
-        api.replay(**{"bars": ONE} | arguments)
+        api.backtest(**{"bars": ONE} | arguments)
 
 
 def test_a_sweep_takes_alternative_signals_and_weights() -> None:
     signals = pd.DataFrame({f"sma {n}": ONE.Close.gt(ONE.Close.rolling(n).mean()) for n in (3, 5, 8, 13)})
     for kind, bars, named in (("signal", ONE, signals), ("weights", STOCKS, {"all": WEIGHTS, "half": WEIGHTS / 2})):
         rows = api.sweep(bars=bars, vary={kind: named}, workers=1).results.to_pylist()
-        alone = {name: api.replay(bars=bars, **{kind: each}).summary.end_equity for name, each in named.items()}
+        alone = {name: api.backtest(bars=bars, **{kind: each}).summary.end_equity for name, each in named.items()}
         assert {row[kind]: row["end_equity"] for row in rows} == pytest.approx(alone, abs=0.005)
 
 
@@ -202,4 +202,4 @@ def test_a_sweep_takes_alternative_signals_and_weights() -> None:
 def test_dates_may_be_headed_like_a_price_or_a_symbol(name: str, is_text: bool) -> None:
     bars = ONE.set_axis(DAYS.astype(str) if is_text else DAYS).rename_axis(name)
     for given in (bars, bars.Close, {"A": bars}):
-        assert len(api.replay(bars=given, signal=bars.Close > 0).fills) == 1
+        assert len(api.backtest(bars=given, signal=bars.Close > 0).fills) == 1

@@ -103,7 +103,7 @@ def test_omissions_are_found() -> None:
 def test_the_reference_has_the_names_and_parameters_that_python_reports(package: griffe.Module) -> None:
     assert package["indicators"].exports == indicators.__all__
     assert package["portfolios"].exports == portfolios.__all__
-    assert [each.name for each in package["replay"].parameters] == list(inspect.signature(quorum.replay).parameters)
+    assert [each.name for each in package["backtest"].parameters] == list(inspect.signature(quorum.backtest).parameters)
     for name in indicators.__all__:
         if isinstance(indicator := getattr(indicators, name), Definition):
             assert tuple(each.name for each in package["indicators"][name].parameters) == indicator.parameters

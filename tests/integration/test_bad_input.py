@@ -16,7 +16,6 @@ import pytest
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import (
     AnalysisRequested,
     BookPaused,
@@ -33,6 +32,7 @@ from quorum.schemas.events.control import (
     UnlockRequested,
     WriteOffRequested,
 )
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, SeriesPublished, TradeTicked
@@ -63,7 +63,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (TweetPosted, {"key": "BTC", "author": "a", "text": "up"}),
     (FundingSettled, {"rate": 0.0001}),
     (SeriesPublished, {"name": "rate", "reading": 0.01}),
-    (ActionTaken, {"action": "dividend", "per_share": 0.01}),
+    (CorporateActionTaken, {"action": "dividend", "per_share": 0.01}),
     (NewsPublished, {"key": "ETH", "source": "s", "title": "down"}),
     (VerdictGiven, ASKED | {"action": "BUY", "confidence": 0.9}),
     (VerdictFailed, ASKED | {"reason": "timeout"}),

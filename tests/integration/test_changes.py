@@ -160,4 +160,4 @@ def test_a_new_release_keeps_positions_and_each_release_audits_its_part(kafka: K
         check=False,
     )
     assert other_audit.returncode == 0, other_audit.stderr
-    assert f"journal entries 1 to {changed.seq:,} were processed by" in other_audit.stdout
+    assert f"journal records 1 to {changed.seq:,} were processed by" in other_audit.stdout

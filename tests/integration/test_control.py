@@ -51,7 +51,7 @@ def reported_seq(ended: CommandResult) -> int:
     # A sequencer in the same process may log here that it waits for a broker that has just started.
     errors = [line for line in ended.err.splitlines() if "librdkafka: GETPID" not in line]
     assert (ended.code, errors) == (0, []), ended
-    return int(ended.out.partition("journal entry ")[2].partition(")")[0].replace(",", ""))
+    return int(ended.out.partition("journal record ")[2].partition(")")[0].replace(",", ""))
 
 
 def ask(kafka: Kafka, name: str, expires_in_s: float = 600.0) -> None:

@@ -40,7 +40,7 @@ BOOK = pinned(
             "max_net_exposure_pct": 8,
             "min_cash_pct": 0,
         },
-        "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
+        "breakers": {"max_move_pct": 30, "move_window_min": 60, "responses": {"fast_move": "close"}},
         "rag": {},
         "venue": {"latency_ms": 5},
     }
@@ -81,7 +81,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     assert "collar_last_bps" in {check.limit for check in entry.checks}
     assert "max_net_exposure_pct" in {clamp.limit for clamp in entry.clamps}
     assert "trailing_stop" in {order.exit_kind for order in all_of(OrderRequested, log)}
-    assert ("fast_move", "close") in {(each.rule, each.action) for each in all_of(BreakerTripped, log)}
+    assert ("fast_move", "close") in {(each.rule, each.response) for each in all_of(BreakerTripped, log)}
     assert any("must be closed: fast_move" in each.reason for each in all_of(TradeProposed, log))
     assert all_of(PositionChanged, log)[-1].quantity == 0
     assert [trade.pnl > 0 for trade in all_of(TradeClosed, log)] == [True]

@@ -131,7 +131,7 @@ DEFAULTS: dict[str, Any] = {
     "models": OFFLINE,
     "analysts": {"models": list(OFFLINE), "every_min": 1, "news_cooldown_s": 2, "deadline_s": 4},
     "consensus": {"agree": 3},
-    "strategy": {"mode": "advisory", "stop_atr": 3.0, "target_atr": 6.0, "bias_ttl_min": 1},
+    "strategy": {"mode": "advisory", "stop_atr": 3.0, "take_profit_atr": 6.0, "bias_ttl_min": 1},
     "risk": {"order_pct": 10.0},
     "venue": {"latency_ms": 5, "max_volume_pct": None},
     "mark_every_min": 1,
@@ -428,7 +428,7 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         f"\n{sum(map(len, feeds.values())):,} events of {sum(map(hours, feeds.values())):,.0f} market hours,"
         f" {types.total():,} in the logs, {types['VerdictGiven']} verdicts, {types['OrderRequested']} orders,"
         f" {types['OrderFilled']} fills, {len(operator.sent)} commands, {supervisor.restarts} restarts,"
-        f" {sum(done.journal_entries for done in exported.values()):,} journal entries and"
+        f" {sum(done.journal_entries for done in exported.values()):,} journal records and"
         f" {sum(done.derived_events for done in exported.values()):,} derived events rebuilt,"
         f" {time.monotonic() - began:.0f} s\n"
     )

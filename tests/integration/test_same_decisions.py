@@ -1,7 +1,7 @@
 """The same inputs give the same log, byte for byte, whether the book runs on an embedded log or on Kafka.
 
 Each side has its own sequencer, desk and paper executor. The test moves their clock and lets them take turns, because
-arrival times and clock ticks are inputs too. Only the verdicts are recorded on one side and sent to the other.
+arrival times and clock events are inputs too. Only the verdicts are recorded on one side and sent to the other.
 """
 
 from __future__ import annotations
@@ -194,7 +194,10 @@ class Roles:
 
 @pytest.fixture(autouse=True)
 def _same_moments(monkeypatch: pytest.MonkeyPatch) -> None:
-    """End a moment after every input. Otherwise Kafka has more clock ticks, since its sequencer cannot ask the desk."""
+    """End a moment after every input.
+
+    Otherwise Kafka has more clock events, since its sequencer cannot ask the desk.
+    """
     append, end_moment = Entries.append, Entries.end_moment
 
     def append_and_end(self: Entries, event: Event, book: str, now: int, entries: list[Event]) -> None:

@@ -53,7 +53,7 @@ def reasons(kafka: Kafka) -> list[str]:
 
 
 def without_moment_ends(journal: list[Event]) -> list[Event]:
-    """Leave out the clock ticks that do not move the time."""
+    """Leave out the clock events that do not move the time."""
     later = [b for a, b in pairwise(journal) if type(b) is not ClockTicked or b.observed_at > a.observed_at]
     return journal[:1] + later
 

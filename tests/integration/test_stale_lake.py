@@ -222,5 +222,5 @@ def test_a_book_that_only_the_lake_knows_is_restored_before_it_starts(
     delete_topics(kafka, [BOOKS, JOURNAL, PROGRESS])
     live = "live", tmp_path / "alpha.yaml", "--lake", tmp_path / "lake"
     assert "quorum ops lake restore" in refusal(*live)
-    assert "alpha is restored up to journal entry 1, at 20" in quorum("ops", "lake", "restore", tmp_path / "lake").out
+    assert "alpha is restored up to journal record 1, at 20" in quorum("ops", "lake", "restore", tmp_path / "lake").out
     assert quorum(*live).code == 0

@@ -17,7 +17,7 @@ from quorum.display.formats import moment
 from quorum.replay.settings import Sources
 from quorum.research.experiments.sweep import SharedData
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
@@ -137,7 +137,7 @@ def test_an_audit_notices_what_a_run_has_left_out_of_a_changed_archive(tmp_path:
     assert "ends before" in " ".join(longer.out.partition("proven")[0].split())
     actions(tmp_path, (3, "ACME,dividend,5"))
     withheld = quorum(*audit)
-    assert (bool(withheld.code), "did not read ActionTaken" in withheld.err) == (True, True)
+    assert (bool(withheld.code), "did not read CorporateActionTaken" in withheld.err) == (True, True)
 
 
 @pytest.mark.slow
@@ -162,7 +162,7 @@ from quorum.indicators import atr, ema, obv, sar
 @rule
 def wanted(bar, last, mean=ema(5), stop=sar(), size=atr(3), flow=obv() - ema(4, obv())):
     side = LONG if (bar.close > mean) + (bar.close > stop) + (flow > 0) > 1 else SHORT
-    return Want(side, stop=bar.close - side * size, target=bar.close + 3 * side * size)
+    return Want(side, stop=bar.close - side * size, take_profit=bar.close + 3 * side * size)
 """
 MODEL = """import numpy as np
 from quorum import columns
@@ -363,7 +363,7 @@ def test_23_years_agree_with_leans_factors(tmp_path: Path, shared_data: Callable
     summary, run = replayed(tmp_path, names=[name]), RunDir(tmp_path / "run")
     _, paid, split, _ = next(csv.reader((lean / f"factor_files/{ticker.lower()}.csv").read_text().split()))
     (at, closes), held = run.prices()[name], positions(tmp_path)
-    payments = [each for each in run.events("orders", ActionApplied) if each.action == "dividend"]
+    payments = [each for each in run.events("orders", CorporateActionApplied) if each.action == "dividend"]
     bought = prod(1 + float(e.cash / e.held) / closes[at.searchsorted(e.observed_at, "right")] for e in payments)
     rise = closes[-1] / closes[0]
     growths = (
@@ -477,7 +477,7 @@ def test_a_live_book_learns_adjusted_closes_from_an_archive(tmp_path: Path) -> N
 
 def test_a_resting_add_survives_a_split_that_leaves_its_target_between_ticks(tmp_path: Path) -> None:
     bars(tmp_path, [100] * 3 + [25] * 3, splitFactor=on_day_3(4, 1))
-    wants = "last or [Want(0.5, stop=60.03, target=140.01), Want(1, limit=80)]"
+    wants = "last or [Want(0.5, stop=60.03, take_profit=140.01), Want(1, limit=80)]"
     book = write_book(tmp_path, [STOCK], wants, instruments=[{"id": STOCK, "lot_size": 1, "tick_size": "0.01"}])
     (tmp_path / "rule.py").write_text(
         f"from quorum import Want, rule\n@rule\ndef add(bar, last):\n    return {wants}\n"
@@ -500,7 +500,7 @@ def test_an_ex_date_of_lean_is_no_holiday(tmp_path: Path) -> None:
     assert quorum("import", path, "--instrument", STOCK, "--into", tmp_path / "archive").code == 0
     bars(tmp_path, [100] * 45)
     replayed(tmp_path)
-    (dividend,) = RunDir(tmp_path / "run").events("orders", ActionApplied)
+    (dividend,) = RunDir(tmp_path / "run").events("orders", CorporateActionApplied)
     assert moment(dividend.occurred_at).startswith("2024-05-28")
 
 

@@ -94,7 +94,7 @@ def test_the_price_passes_a_resting_limit_on_its_way_to_the_stop(side: int, late
 @pytest.mark.parametrize("latency_ms", [0, 100])
 def test_a_bar_that_opens_beyond_the_target_takes_the_profit(side: int, latency_ms: int) -> None:
     bars = [FLAT, FLAT, "110 111 90 91", "91 91 91 91"]
-    found = backtest(side, {"stop": 95, "target": 105}, bars, venue={"latency_ms": latency_ms})
+    found = backtest(side, {"stop": 95, "take_profit": 105}, bars, venue={"latency_ms": latency_ms})
     assert (found.fills, found.profits[-1]) == ([(100, 100), (100, 110)], 1000)
 
 
@@ -144,7 +144,7 @@ def test_a_stop_does_not_fill_at_a_price_from_before_its_entry(
 @both_sides
 def test_a_close_beyond_the_target_sets_no_peak(side: int) -> None:
     bars = [FLAT, FLAT, "100 150 100 150", "150 150 150 150"]
-    found = backtest(side, {"target": 105}, bars, venue={"latency_ms": 100}, breakers={"max_drawdown_pct": 4})
+    found = backtest(side, {"take_profit": 105}, bars, venue={"latency_ms": 100}, breakers={"max_drawdown_pct": 4})
     assert (max(found.profits), found.tripped) == (500, [])
 
 

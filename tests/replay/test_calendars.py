@@ -64,7 +64,7 @@ def fills_of(book: Path) -> list[tuple[str, float]]:
     return [(written(each.occurred_at), float(each.price)) for each in logged(book, OrderFilled)]
 
 
-@pytest.mark.parametrize("wants", ["Want(LONG, target=103.5)", "Want(SHORT, limit=103.5)"])
+@pytest.mark.parametrize("wants", ["Want(LONG, take_profit=103.5)", "Want(SHORT, limit=103.5)"])
 @pytest.mark.parametrize(
     ("calendar", "hours", "price"),
     [

@@ -50,12 +50,12 @@ from tests.support.replay.venue import (
         ["a filled 1 @ 100.5 as taker at 0s", "b filled 1 @ 100 as taker at 60s"],
     ),
     Scene(
-        "stops and targets slip",
+        "stops and take-profits slip",
         [bar(0, FLAT), bar(1, "100 100 94 94"), bar(2, "94 94 94 94"), bar(3, "100 106 100 100")],
         [
             (0, order("in", "buy", "2")),
             (60, order("s", "sell", "1", stop="95", reduce=True)),
-            (120, order("t", "sell", "1", target="105", reduce=True)),
+            (120, order("t", "sell", "1", take_profit="105", reduce=True)),
         ],
         [
             "in filled 2 @ 101 as taker at 0s",

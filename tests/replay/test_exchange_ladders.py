@@ -34,13 +34,13 @@ def at(seconds: float, *commands: Command) -> list[tuple[float, Command]]:
 
 
 def moved(new: OrderRequested, old: str = "") -> OrderRequested:
-    return replace(new, replaces=old, exit_kind="rule_stop" if new.role == "stop" else "rule_target")
+    return replace(new, replaces=old, exit_kind="rule_stop" if new.role == "stop" else "rule_take_profit")
 
 
-def rung(name: str, limit: str, stop: str, target: str) -> list[tuple[float, Command]]:
+def rung(name: str, limit: str, stop: str, take_profit: str) -> list[tuple[float, Command]]:
     guards = (
         guard(f"{name} stop", "sell", stop=stop, entry=name),
-        guard(f"{name} target", "sell", target=target, entry=name),
+        guard(f"{name} take_profit", "sell", take_profit=take_profit, entry=name),
     )
     return at(0, *guards, order(name, "buy", "2", limit=limit))
 
@@ -49,8 +49,8 @@ def rung(name: str, limit: str, stop: str, target: str) -> list[tuple[float, Com
     Scene(
         "a percentage counts from the fill, to the nearest tick",
         [bar(0, "104 110 104 110")],
-        at(0, guard("target", "sell", target="3 %"), order("in", "buy", "2", stop="102")),
-        ["in filled 2 @ 104 as taker at 0s", "target filled 2 @ 107 as taker at 60s"],
+        at(0, guard("take_profit", "sell", take_profit="3 %"), order("in", "buy", "2", stop="102")),
+        ["in filled 2 @ 104 as taker at 0s", "take_profit filled 2 @ 107 as taker at 60s"],
     ),
     Scene(
         "of a buy stop and a sell stop, the worse one trades",
@@ -155,12 +155,12 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
         SECOND,
     ),
     Scene(
-        "so does a target",
+        "so does a take_profit",
         [bar(0, FLAT), bar(1, WIDE)],
         [
             LONG,
-            *at(0, guard("old", "sell", target="101")),
-            *at(60, moved(guard("new", "sell", target="105"), "old")),
+            *at(0, guard("old", "sell", take_profit="101")),
+            *at(60, moved(guard("new", "sell", take_profit="105"), "old")),
             *at(62, cancel("old")),
         ],
         ["in filled 2 @ 100 as taker at 1s", "old canceled at 63s: not wanted", "new filled 2 @ 105 as taker at 120s"],
@@ -191,13 +191,13 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
         ],
     ),
     Scene(
-        "rungs fill by price, and each has its own target",
+        "rungs fill by price, and each has its own take_profit",
         [bar(0, "100 100 95 99")],
         [*rung("b", "96", "9 away", "2 away"), *rung("a", "98", "9 away", "2 away")],
         [
             "a filled 2 @ 98 as maker at 60s",
             "b filled 2 @ 96 as maker at 60s",
-            "b target filled 2 @ 98 as taker at 60s",
+            "b take_profit filled 2 @ 98 as taker at 60s",
         ],
     ),
     Scene(
@@ -207,7 +207,7 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
         [
             IN_LONG,
             "a filled 2 @ 98 as maker at 60s",
-            "a target filled 2 @ 101 as taker at 60s",
+            "a take_profit filled 2 @ 101 as taker at 60s",
         ],
     ),
     Scene(
@@ -227,9 +227,9 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
         ],
     ),
     Scene(
-        "a target that is moved behind the market trades at the market",
+        "a take_profit that is moved behind the market trades at the market",
         [trade(1, 100), trade(3, 104)],
-        [LONG, *at(2, moved(guard("new", "sell", target="90")))],
+        [LONG, *at(2, moved(guard("new", "sell", take_profit="90")))],
         ["in filled 2 @ 100 as taker at 1s", "new filled 2 @ 104 as taker at 3s"],
     ),
     Scene(

@@ -128,7 +128,7 @@ def test_reduce_only_and_spot_orders_are_limited_to_the_position(scene: Scene) -
             (60, order("c", "buy", limit="98.3")),
             (60, order("d", "sell", stop="98.3")),
             (60, order("e", "buy", "0.1", limit="99.5")),
-            (60, order("f", "buy", "0.1", target="99.5")),
+            (60, order("f", "buy", "0.1", take_profit="99.5")),
         ],
         [
             "a rejected at 60s: unknown instrument ELSE/USD@sim",

@@ -34,7 +34,7 @@ from tests.support.replay.venue import (
 
 BRACKET: list[tuple[float, Command]] = [
     (0, guard("s", "sell", stop="95")),
-    (0, guard("t", "sell", target="105")),
+    (0, guard("t", "sell", take_profit="105")),
     (0, order("in", "buy", "2", limit="98")),
 ]
 HALF = "in filled 1 @ 98 as maker at 60s, 1 left"
@@ -72,7 +72,7 @@ HALF = "in filled 1 @ 98 as maker at 60s, 1 left"
         BRACKET,
         [
             HALF,
-            "in canceled at 120s: its stop or target was reached",
+            "in canceled at 120s: its stop or take-profit was reached",
             "t filled 1 @ 105 as taker at 120s, 1 left",
             "t canceled at 120s: no position left to close",
         ],
@@ -137,7 +137,7 @@ def brackets(random: Random) -> Iterator[tuple[float, Command]]:
         side, other = random.sample(sides, 2)
         level = str(random.randint(95, 105))
         yield 0, guard(f"{entry}s", other, stop=f"{random.randint(1, 6)} away", entry=entry)
-        yield 0, guard(f"{entry}t", other, target=f"{random.randint(1, 6)} away", entry=entry)
+        yield 0, guard(f"{entry}t", other, take_profit=f"{random.randint(1, 6)} away", entry=entry)
         kinds = order(entry, side, "2"), order(entry, side, "2", limit=level), order(entry, side, "2", stop=level)
         yield 0, random.choice(kinds)
 

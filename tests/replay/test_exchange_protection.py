@@ -1,4 +1,4 @@
-"""Entries with a stop and a target, and the `max_notional` limit of a position."""
+"""Entries with a stop and a take_profit, and the `max_notional` limit of a position."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from tests.support.replay.venue import (
     trade,
 )
 
-PASSED = "the price has passed its stop or target"
-REACHED = "its stop or target was reached"
+PASSED = "the price has passed its stop or take-profit"
+REACHED = "its stop or take-profit was reached"
 AT_LIMIT = "the position would be worth more than max_notional"
 NONE_LEFT = "no position left to close"
 
@@ -41,28 +41,28 @@ NONE_LEFT = "no position left to close"
         TENTH,
     ),
     Scene(
-        "so does a target",
+        "so does a take_profit",
         [bar(0, "100 110 100 100", 0.1), bar(1, FLAT), bar(2, "100 105 100 101")],
-        [LONG, (0, guard("t", "sell", target="105"))],
+        [LONG, (0, guard("t", "sell", take_profit="105"))],
         ["in filled 2 @ 100 as taker at 60s", "t filled 2 @ 105 as taker at 180s"],
         TENTH,
     ),
     Scene(
         "after a fill at the open, the same bar may touch the stop",
         [bar(0, "100 106 95 105")],
-        [LONG, (0, guard("t", "sell", target="105")), (0, guard("s", "sell", stop="95"))],
+        [LONG, (0, guard("t", "sell", take_profit="105")), (0, guard("s", "sell", stop="95"))],
         [IN_LONG, "s filled 2 @ 95 as taker at 60s", f"t canceled at 60s: {NONE_LEFT}"],
     ),
     Scene(
-        "after a fill at the open, the same bar may touch the target",
+        "after a fill at the open, the same bar may touch the take_profit",
         [bar(0, "100 105 95.5 100")],
-        [LONG, (0, guard("t", "sell", target="105")), (0, guard("s", "sell", stop="95"))],
+        [LONG, (0, guard("t", "sell", take_profit="105")), (0, guard("s", "sell", stop="95"))],
         [IN_LONG, "t filled 2 @ 105 as taker at 60s"],
     ),
     Scene(
         "after a fill at the close, only later bars count",
         [bar(0, "100 106 94 100"), bar(1, "100 101 96 100"), bar(2, "94 94 94 94")],
-        [LONG, (0, guard("t", "sell", target="105")), (0, guard("s", "sell", stop="95"))],
+        [LONG, (0, guard("t", "sell", take_profit="105")), (0, guard("s", "sell", stop="95"))],
         ["in filled 2 @ 100 as taker at 60s", "s filled 2 @ 94 as taker at 120s"],
         SLOW,
     ),
@@ -83,7 +83,7 @@ def test_protective_orders_are_active_from_the_first_fill_of_their_entry(scene: 
         [bar(0, FLAT), bar(1, "110 114.5 105.5 110"), bar(2, "110 110 105 106")],
         [
             (60, order("in", "buy", "2")),
-            (60, guard("t", "sell", target="5 away")),
+            (60, guard("t", "sell", take_profit="5 away")),
             (60, guard("s", "sell", stop="5 away")),
         ],
         ["in filled 2 @ 110 as taker at 60s", "s filled 2 @ 105 as taker at 180s"],
@@ -93,7 +93,7 @@ def test_protective_orders_are_active_from_the_first_fill_of_their_entry(scene: 
         [bar(0, FLAT), bar(1, "110 114.5 105.5 110"), bar(2, "110 115 110 110")],
         [
             (60, order("in", "buy", "2")),
-            (60, guard("t", "sell", target="5 away")),
+            (60, guard("t", "sell", take_profit="5 away")),
             (60, guard("s", "sell", stop="5 away")),
         ],
         ["in filled 2 @ 110 as taker at 60s", "t filled 2 @ 115 as taker at 180s"],
@@ -101,13 +101,13 @@ def test_protective_orders_are_active_from_the_first_fill_of_their_entry(scene: 
     Scene(
         "a stop above and a target below that of a short",
         [bar(0, "100 104.5 95.5 100"), bar(1, "100 105 100 100")],
-        [SHORT, (0, guard("t", "buy", target="5 away")), (0, guard("s", "buy", stop="5 away"))],
+        [SHORT, (0, guard("t", "buy", take_profit="5 away")), (0, guard("s", "buy", stop="5 away"))],
         [IN_LONG, "s filled 2 @ 105 as taker at 120s"],
     ),
     Scene(
         "the target of that short",
         [bar(0, "100 104.5 95.5 100"), bar(1, "100 100 95 100")],
-        [SHORT, (0, guard("t", "buy", target="5 away")), (0, guard("s", "buy", stop="5 away"))],
+        [SHORT, (0, guard("t", "buy", take_profit="5 away")), (0, guard("s", "buy", stop="5 away"))],
         [IN_LONG, "t filled 2 @ 95 as taker at 120s"],
     ),
     Scene(
@@ -165,9 +165,9 @@ def test_trigger_distances_are_measured_from_the_first_fill_price(scene: Scene) 
         TENTH,
     ),
     Scene(
-        "so does a target, also on a bar too thin for a lot",
+        "so does a take_profit, also on a bar too thin for a lot",
         [bar(0, FLAT, 10), bar(1, "100 105 100 104", 0.1), bar(2, "104 104 104 104")],
-        [LONG, (0, guard("t", "sell", target="105"))],
+        [LONG, (0, guard("t", "sell", take_profit="105"))],
         [
             "in filled 1 @ 100 as taker at 0s, 1 left",
             f"in canceled at 120s: {REACHED}",
@@ -249,15 +249,15 @@ def test_a_triggered_stop_or_target_cancels_the_rest_of_its_entry(scene: Scene) 
         SLOW,
     ),
     Scene(
-        "an open beyond the target",
+        "an open beyond the take_profit",
         [bar(0, FLAT), bar(1, "106 110 106 110")],
-        [(60, order("in", "buy", "2")), (60, guard("t", "sell", target="105"))],
+        [(60, order("in", "buy", "2")), (60, guard("t", "sell", take_profit="105"))],
         [f"in canceled at 60s: {PASSED}"],
     ),
     Scene(
-        "slippage takes the fill to the target",
+        "slippage takes the fill to the take_profit",
         [bar(0, "103 103 103 103")],
-        [LONG, (0, guard("t", "sell", target="105"))],
+        [LONG, (0, guard("t", "sell", take_profit="105"))],
         [f"in canceled at 0s: {PASSED}"],
         {"slippage_bps": 200},
     ),

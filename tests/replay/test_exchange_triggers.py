@@ -1,4 +1,4 @@
-"""Fill prices of stops and targets, and which comes first if one bar touches both."""
+"""Fill prices of stops and take-profits, and which comes first if one bar touches both."""
 
 from __future__ import annotations
 
@@ -176,7 +176,7 @@ _BUY_AT_105: tuple[float, Command] = (60, order("s", "buy", "2", stop="105", red
     Scene(
         "a target gains nothing by it",
         [bar(0, FLAT), bar(1, "100 111 99 100")],
-        [LONG, (60, order("t", "sell", "2", target="105", reduce=True))],
+        [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
         [IN_LONG, "t filled 2 @ 105 as taker at 120s"],
         _overrun(100),
     ),
@@ -211,46 +211,46 @@ def test_stop_overrun_applies_only_to_stops_touched_inside_a_bar(scene: Scene) -
     Scene(
         "a target triggers at a touch",
         [bar(0, FLAT), bar(1, "100 105 99 101")],
-        [LONG, (60, order("t", "sell", "2", target="105", reduce=True))],
+        [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
         [IN_LONG, "t filled 2 @ 105 as taker at 120s"],
     ),
     Scene(
         "a gap beyond the target fills at the open",
         [bar(0, FLAT), bar(1, "100 101 99 101"), bar(2, "110 112 109 111")],
-        [LONG, (60, order("t", "sell", "2", target="105", reduce=True))],
+        [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
         [IN_LONG, "t filled 2 @ 110 as taker at 120s"],
     ),
     Scene(
         "an open at the target fills at the open",
         [bar(0, FLAT), bar(1, "105 106 104 104")],
-        [LONG, (60, order("t", "sell", "2", target="105", reduce=True))],
+        [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
         [IN_LONG, "t filled 2 @ 105 as taker at 60s"],
     ),
     Scene(
-        "a buy target is the mirror image",
+        "a buy take_profit is the mirror image",
         [bar(0, FLAT), bar(1, "100 101 95 99")],
-        [SHORT, (60, order("t", "buy", "2", target="95", reduce=True))],
+        [SHORT, (60, order("t", "buy", "2", take_profit="95", reduce=True))],
         [IN_SHORT, "t filled 2 @ 95 as taker at 120s"],
     ),
     Scene(
         "inside its bar of arrival a target sees nothing",
         [bar(0, FLAT), bar(1, "100 110 99 108"), bar(2, "108 109 104 104")],
-        [LONG, (60, order("t", "sell", "2", target="105", reduce=True))],
+        [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
         ["in filled 2 @ 100 as taker at 60s", "t filled 2 @ 108 as taker at 120s"],
         SLOW,
     ),
     Scene(
-        "a trade beyond the target fills at the target",
+        "a trade beyond the target fills at the take_profit",
         [bar(0, FLAT), trade(61, 104), trade(62, 107)],
-        [LONG, (60, order("t", "sell", "2", target="105", reduce=True))],
+        [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
         [IN_LONG, "t filled 2 @ 105 as taker at 62s"],
     ),
     Scene(
-        "a bar that touches stop and target takes the stop; the target finds nothing left",
+        "a bar that touches stop and take-profit takes the stop; the target finds nothing left",
         [bar(0, FLAT), bar(1, "100 106 94 105")],
         [
             LONG,
-            (60, order("t", "sell", "2", target="105", reduce=True)),
+            (60, order("t", "sell", "2", take_profit="105", reduce=True)),
             (60, order("s", "sell", "2", stop="95", reduce=True)),
         ],
         [IN_LONG, "s filled 2 @ 95 as taker at 120s", "t canceled at 120s: no position left to close"],
@@ -260,7 +260,7 @@ def test_stop_overrun_applies_only_to_stops_touched_inside_a_bar(scene: Scene) -
         [bar(0, FLAT), bar(1, "100 106 94 95")],
         [
             SHORT,
-            (60, order("t", "buy", "2", target="95", reduce=True)),
+            (60, order("t", "buy", "2", take_profit="95", reduce=True)),
             (60, order("s", "buy", "2", stop="105", reduce=True)),
         ],
         [IN_SHORT, "s filled 2 @ 105 as taker at 120s", "t canceled at 120s: no position left to close"],

@@ -16,7 +16,7 @@ from tests.support.cli.markets import summary_of, write_book
 from tests.support.replay.venue import FLAT, IN_LONG, LONG, Row, Scene, bar, check_scene, order, quote, scenes, trade
 
 COIN, HOURS = "ABC/USD@file", 240
-RULE = "Want(LONG, stop=bar.close * 0.995, target=bar.close * 1.01) if bar.close > bar.open else FLAT"
+RULE = "Want(LONG, stop=bar.close * 0.995, take_profit=bar.close * 1.01) if bar.close > bar.open else FLAT"
 
 
 def replayed(folder: Path, book_hours: int, files: dict[int, range]) -> tuple[list[tuple[str, ...]], dict[str, Any]]:

@@ -74,7 +74,7 @@ def replayed(rule: Any, data: dict[str, list[Row]] | None = None, **changes: Any
         Path("rule.py").write_text(rule)
     place = archive(Path("archive"), **(data or {"bars": days(CLOSES, OPENS)}))
     rule = "rule.py" if isinstance(rule, str) else rule
-    return quorum.replay(BOOK, archive=place, rule=rule, out="run", report=False, **changes)
+    return quorum.backtest(BOOK, archive=place, rule=rule, out="run", report=False, **changes)
 
 
 def changes_of(run: quorum.Run) -> dict[str, float]:
@@ -137,7 +137,7 @@ def test_the_idea_is_the_shifted_signal_times_the_returns() -> None:
     close, signal = 900 * np.cumprod(random.uniform(0.97, 1.03, 60)), random.integers(0, 2, 60).astype(float)
     prices = {"open": close * 1.004, "high": close * 1.01, "low": close * 0.99, "close": close, "volume": close * 1e4}
     bars = pa.table({"date": np.busday_offset(np.datetime64("2023-01-02"), np.arange(60)).astype("M8[s]")} | prices)
-    run = quorum.replay(bars=bars, signal=signal, report=False)
+    run = quorum.backtest(bars=bars, signal=signal, report=False)
     expected = 100 * np.prod(1 + signal[:-1] * (close[1:] / close[:-1] - 1)) - 100
     assert run.frictions()["return_pct"][0].as_py() == pytest.approx(expected, abs=0.0001)
 

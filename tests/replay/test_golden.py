@@ -60,7 +60,7 @@ def _drop_first(kind: bytes) -> Callable[[Lines], None]:
     ("file", "tamper", "error"),
     [
         ("log/journal.jsonl", _replace(b'"type":"OrderFilled"', b'"type":"OrderFilled"'), ""),
-        ("log/journal.jsonl", _replace(b'"price":"', b'"price":"1'), "journal.jsonl differs at journal entry"),
+        ("log/journal.jsonl", _replace(b'"price":"', b'"price":"1'), "journal.jsonl differs at journal record"),
         ("log/journal.jsonl", _replace(b'"action":"BUY"', b'"action":"SELL"'), "journal.jsonl differs"),
         ("log/journal.jsonl", _drop_first(b"OrderFilled"), "differs"),
         ("log/journal.jsonl", _drop_first(b"ClockTicked"), "differs"),

@@ -74,7 +74,7 @@ def test_a_refused_stop_entry_closes_the_position_only_at_its_trigger(tmp_path: 
 
 
 def test_a_rule_decides_afresh_once_a_breaker_has_closed_what_it_would_reverse(tmp_path: Path) -> None:
-    breakers = {"flash_move_pct": 4.5, "cooldown_min": 30, "actions": {"flash_move": "close"}}
+    breakers = {"flash_move_pct": 4.5, "cooldown_min": 30, "responses": {"flash_move": "close"}}
     found = fills(tmp_path, "Want(-1, trigger=50) if held.side else last or LONG", FIRST, breakers=breakers)
     assert [each[1] for each in found[:3]] == ["buy", "sell", "buy"]
 

@@ -212,7 +212,7 @@ def test_audit_rejects_a_consistent_run_with_invented_answers(
             patched.setattr(f"quorum.replay.{name}", part)
         invented = msgspec.json.decode((run_of(tmp_path) / "summary.json").read_bytes())
     assert invented["end_equity"] != honest["end_equity"]
-    with pytest.raises(DivergedError, match=r"journal\.jsonl differs at journal entry"):
+    with pytest.raises(DivergedError, match=r"journal\.jsonl differs at journal record"):
         audit(tmp_path)
 
 
@@ -247,10 +247,10 @@ def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_
     path = run / "log" / f"{JOURNAL}.jsonl"
     content = path.read_bytes()
     for old, new, error in (
-        (b'"price":"', b'"price":"1', r"portfolio\.jsonl differs at journal entry \d+: .*PositionChanged"),
+        (b'"price":"', b'"price":"1', r"portfolio\.jsonl differs at journal record \d+: .*PositionChanged"),
         (b'"type":"BarClosed"', b'"type":"BarOpened"', r"journal\.jsonl:\d+: "),
         (b'"confidence":0', b'"confidence":7', r"journal\.jsonl:\d+: VerdictGiven\.confidence"),
-        (b'"seq":9,', b'"seq":10,', "journal entry 10 follows 8"),
+        (b'"seq":9,', b'"seq":10,', "journal record 10 follows 8"),
     ):
         path.write_bytes(content.replace(old, new, 1))
         seal(run)

@@ -1,4 +1,4 @@
-"""A live bar arrives after the clock tick of its end, and an archived one before it. A book decides alike on both."""
+"""A live bar arrives after the clock event of its end, and an archived one before it. A book decides alike on both."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ import pytest
 
 from quorum.display.formats import moment
 from quorum.reports.projection import Projection
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
 from tests.support.cli.markets import summary_of, write_book
@@ -45,7 +45,7 @@ def test_dividend_regression(lean: Lean) -> None:
     """The same order, and the same equity once each dividend is rounded to a cent, as LEAN does."""
     equity, run = lean("SPY", "1998-01-01", "2006-01-01", risk={"order_pct": 49.875})
     (fill,) = run.events("journal", OrderFilled)
-    rounding = sum(round(e.cash / e.held, 2) * e.held - e.cash for e in run.events("orders", ActionApplied))
+    rounding = sum(round(e.cash / e.held, 2) * e.held - e.cash for e in run.events("orders", CorporateActionApplied))
     assert (float(fill.quantity), equity + float(rounding)) == pytest.approx((512, 120_462.08 + 2.56), abs=0.01)
 
 
@@ -72,7 +72,7 @@ def test_split_equity(lean: Lean) -> None:
     """The same limit. LEAN's rounded factors leave 69 shares, and a rule has none of its other four kinds of entry."""
     terms = {"risk": {"order_quantity": 10}, "strategy": {"limit_expiry_s": 604_800}}
     (_, run), projection = lean("AAPL", "2014-06-05", "2014-06-12", "Want(LONG, limit=5.0)", **terms), Projection()
-    for event in run.events("orders", OrderRequested, ActionApplied):
+    for event in run.events("orders", OrderRequested, CorporateActionApplied):
         projection.apply(event)
     assert [(each.order.quantity, each.level) for each in projection.working_orders({})] == [
         (Decimal(70), Decimal("0.7143"))
@@ -82,7 +82,7 @@ def test_split_equity(lean: Lean) -> None:
 def test_hour_split(lean: Lean, tmp_path: Path) -> None:
     """The same split from the same price, and one new share, which daily bars buy at the next open."""
     _, run = lean("AAPL", "2014-06-06", "2014-06-11", "LONG if bar.weekday < 2 else FLAT", risk={"order_quantity": 1})
-    (split,) = run.events("orders", ActionApplied)
+    (split,) = run.events("orders", CorporateActionApplied)
     assert (round(float(split.price * split.new_shares), 2), positions(tmp_path)) == (645.57, [1])
 
 

@@ -18,7 +18,7 @@ from quorum.reports.measures.caveats import of_exchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.codec import decode
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRejected, Side
 from quorum.schemas.zones import DAY_S, HOUR_S
@@ -131,7 +131,9 @@ def test_a_close_is_locked_at_the_limit_of_an_ex_date(close: float, waits: bool)
     exchange.on_row(frame_of([FIRST]), 0)
     terms: dict[str, Any] = dict.fromkeys(("held", "quantity", "cash", "price"), Decimal(0))
     terms |= {"id": "d", "key": COIN, "occurred_at": FIRST.observed_at, "observed_at": FIRST.observed_at}
-    exchange.on_action(ActionApplied(instrument=COIN, action="dividend", factor=0.9, lot_size=Decimal(1), **terms))
+    exchange.on_action(
+        CorporateActionApplied(instrument=COIN, action="dividend", factor=0.9, lot_size=Decimal(1), **terms)
+    )
     send(exchange, order("a", "buy"), FIRST.observed_at + NS_PER_DAY // 2)
     assert bool(exchange.on_row(frame_of([day(1, 9, 9.9, 9, close)]), 0)) != waits
     assert exchange.lacking_data.get("waits") == ({COIN: {"price_limit": 1}} if waits else None)
@@ -146,7 +148,7 @@ def test_only_older_shares_are_sold() -> None:
 
 
 def test_a_target_sells_on_the_next_day() -> None:
-    sent: dict[int, list[Command]] = {1: [order("in", "buy", "2"), guard("t", "sell", target="11")]}
+    sent: dict[int, list[Command]] = {1: [order("in", "buy", "2"), guard("t", "sell", take_profit="11")]}
     assert fills([FIRST, day(1, 10, 12, 10, 11), day(2, 10.5)], sent, same_day_sale=False) == "2@10 -2@10.5"
 
 

@@ -14,7 +14,7 @@ from tests.support.cli.markets import import_bars, import_text, summary_of, writ
 from tests.support.replay.actions import DAYS, STOCK, actions
 
 BOOKS: dict[str, dict[str, Any]] = {
-    "stops": {"risk": {"sizing": "risk_per_trade"}, "strategy": {"stop_atr": 2, "target_atr": 3}},
+    "stops": {"risk": {"sizing": "risk_per_trade"}, "strategy": {"stop_atr": 2, "take_profit_atr": 3}},
     "exits": {
         "risk": {"order_pct": 20},
         "strategy": {"stop_atr": 2},

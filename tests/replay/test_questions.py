@@ -86,7 +86,7 @@ def books(draw: st.DrawFn) -> Book:
         strategy=StrategySettings(
             mode=mode,
             stop_atr=2.0,
-            target_atr=3.0,
+            take_profit_atr=3.0,
             override_confidence=draw(st.sampled_from([0.3, 0.8])),
             bias_ttl_min=draw(st.sampled_from([2, 10, 60, 300])),
             rule=draw(st.sampled_from(["ema_cross", "none"])),

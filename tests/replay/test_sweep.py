@@ -91,10 +91,10 @@ def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
     watch, book = SettingsWatch(), book_of("A")
     entry: dict[str, Any] = {"id": "p", "key": "A", "occurred_at": 1, "observed_at": 1, "instrument": "A"}
     entry |= {"proposal": "p", "side": "buy", "quantity": Decimal(1), "price": Decimal(10), "reduce_only": False}
-    watch.apply(TradeApproved(**entry, stop_price=Decimal(9), target_distance=Decimal(2)))
+    watch.apply(TradeApproved(**entry, stop_price=Decimal(9), take_profit_distance=Decimal(2)))
     watch.apply(TradeApproved(**entry | {"reduce_only": True}))
     assert "strategy.stop_atr" in watch.unused(book)
-    assert "strategy.target_atr" not in watch.unused(book)
+    assert "strategy.take_profit_atr" not in watch.unused(book)
     watch.apply(TradeApproved(**entry, stop_distance=Decimal(1)))  # the book's stop was nearer than the vote's
     assert "strategy.stop_atr" not in watch.unused(book)
 

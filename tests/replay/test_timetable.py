@@ -15,7 +15,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
@@ -48,7 +48,9 @@ def calls(every: str, priced: dict[str, range], ending: str = "", pair_from: int
     ]
     hours = {f"c{hour}": {"sessions": [f"{hour - 5:02}:00-{hour:02}:00"]} for hour in map(CLOSES.__getitem__, priced)}
     ends = sorted((at(1440 * days.stop), name) for name, days in priced.items() if days.stop < len(DAYS))
-    delistings = [ActionTaken(id=key, key=key, occurred_at=ns, observed_at=ns, action="delisting") for ns, key in ends]
+    delistings = [
+        CorporateActionTaken(id=key, key=key, occurred_at=ns, observed_at=ns, action="delisting") for ns, key in ends
+    ]
     if pair_from is not None:
         instruments.append({"id": PAIR, "traded": False})
         priced = priced | {PAIR: range(pair_from, len(DAYS))}

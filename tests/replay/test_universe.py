@@ -21,8 +21,8 @@ from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import ClockTicked, clock_id
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import build_book, load_book, trust_books
 from tests.support.agents.builders import T0, at, bar, trade
@@ -153,7 +153,7 @@ def test_a_resting_entry_is_canceled_when_its_instrument_leaves() -> None:
 
 def test_a_ranking_has_neither_future_nor_former_nor_delisted_members() -> None:
     book, when = rule_book(DEAREST, [A, B, member(C, 3, 6)], **DAILY), at(1440 * 9)
-    delisting = ActionTaken(id="gone", key=B, occurred_at=when, observed_at=when, action="delisting")
+    delisting = CorporateActionTaken(id="gone", key=B, occurred_at=when, observed_at=when, action="delisting")
     found = fills(replayed(book, {A: [10] * 12, B: [20] * 9, C: [30] * 12}, [delisting]))
     assert [(day, name) for day, name, side in found if side == "buy"] == [(1, B), (4, C), (7, B), (10, A)]
 

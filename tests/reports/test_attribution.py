@@ -86,7 +86,7 @@ def test_a_gap_in_the_books_favor_is_no_slippage(tmp_path: Path) -> None:
     assert found["source"] == {"slippage": -1, "delay": 6}
 
 
-@pytest.mark.parametrize(("kind", "role", "trigger"), [("stop", "stop", 90), ("take_profit", "target", 110)])
+@pytest.mark.parametrize(("kind", "role", "trigger"), [("stop", "stop", 90), ("take_profit", "take_profit", 110)])
 def test_stops_and_targets_are_measured_against_their_triggers(
     kind: str, role: str, trigger: int, tmp_path: Path
 ) -> None:

@@ -203,7 +203,7 @@ def test_reports_too_few_bars_for_the_slow_average(tmp_path: Path) -> None:
 
 
 def test_a_run_that_traded_has_no_caveats(tmp_path: Path) -> None:
-    vote, strategy = reached("BUY"), StrategySettings(stop_atr=2.0, target_atr=4.0)
+    vote, strategy = reached("BUY"), StrategySettings(stop_atr=2.0, take_profit_atr=4.0)
     vote[1]["stop_price"] = 90.0
     assert hundred_days(tmp_path, range(1, DAYS), dict.fromkeys((1, 2), vote), strategy=strategy).caveats == ()
 

@@ -43,7 +43,7 @@ def replayed(strategy: Any, symbols: str = "A", bars: pa.Table | None = None, **
         "venue": {"taker_bps": 0, "slippage_bps": 0, "latency_ms": 0},
     }
     bars = bars or pa.concat_tables(table(DAYS, OPENS[k], CLOSES[k], x) for k, x in enumerate(symbols))
-    return quorum.replay(book, bars=bars, rule=strategy, report=False, **changes)
+    return quorum.backtest(book, bars=bars, rule=strategy, report=False, **changes)
 
 
 def fills(run: quorum.Run) -> list[tuple[str, str, float]]:

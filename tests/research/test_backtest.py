@@ -46,12 +46,12 @@ def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> quorum.Run:
-    return quorum.replay(BTC, out=tmp_path_factory.mktemp("a"), **SHORT)
+    return quorum.backtest(BTC, out=tmp_path_factory.mktemp("a"), **SHORT)
 
 
 @pytest.fixture(scope="module")
 def small(tmp_path_factory: pytest.TempPathFactory) -> quorum.Run:
-    return quorum.replay(BTC, out=tmp_path_factory.mktemp("b"), cash=50_000, risk={"order_pct": np.int64(5)}, **SHORT)
+    return quorum.backtest(BTC, out=tmp_path_factory.mktemp("b"), cash=50_000, risk={"order_pct": np.int64(5)}, **SHORT)
 
 
 @pytest.mark.slow
@@ -66,7 +66,9 @@ def test_changes_give_the_log_of_an_edited_file_and_pass_an_audit(small: quorum.
 
 def test_a_dict_is_a_book_whose_files_are_loaded_and_which_stays_unchanged() -> None:
     before = deepcopy(BOOK)
-    run = quorum.replay(BOOK, start=date(2024, 1, 1), strategy={"stop_atr": 7}, analysts={"prompt": "numbers"}, **SHORT)
+    run = quorum.backtest(
+        BOOK, start=date(2024, 1, 1), strategy={"stop_atr": 7}, analysts={"prompt": "numbers"}, **SHORT
+    )
     assert (run.book.strategy.mode, run.book.strategy.stop_atr) == ("advisory", 7)
     assert run.book.analysts.prompt is not None
     assert before == BOOK
@@ -85,16 +87,16 @@ def wanted(bar, last, size=1.0, hour=1.0):
 def test_a_rule_is_read_from_the_working_directory_at_each_call_and_never_from_a_run(run: quorum.Run) -> None:
     options: dict[str, Any] = {"rule": "mine.py", "strategy": {"mode": "advisory"}, "end": "2024-01-01T04:00"}
     Path("mine.py").write_text(RULE)
-    long = quorum.replay(BTC, params={"hour": 2}, **options)
+    long = quorum.backtest(BTC, params={"hour": 2}, **options)
     Path("mine.py").write_text(RULE.replace("return size", "return -size"))
-    short = quorum.replay(BTC, **options)
+    short = quorum.backtest(BTC, **options)
     firsts = [one.trades.to_pylist()[0] for one in (long, short)]
     assert [(trip["side"], trip["opened_at"].hour) for trip in firsts] == [("long", 2), ("short", 1)]
     assert "strategy.rule" in repr(quorum.compare(long, short))
     assert str(long.book.strategy.rule) in quorum.compare(run, long).settings["b"].to_pylist()
     for recorded in (long.folder / "book.json", json.loads((long.folder / "book.json").read_text())):
         with pytest.raises(quorum.QuorumError, match=r"must name a \.py file"):
-            quorum.replay(recorded)
+            quorum.backtest(recorded)
 
 
 @pytest.mark.parametrize(("rule", "kept"), [(None, {"size": 0.5}), ("books/a.py", {"size": 0.5}), ("a.py", {})])
@@ -130,7 +132,7 @@ def test_orders_and_trades_agree_with_the_metrics(run: quorum.Run) -> None:
 
 
 def test_a_log_of_decisions_gives_the_same_tables(run: quorum.Run) -> None:
-    less = quorum.replay(BTC, log="decisions", verdicts=run, **SHORT)
+    less = quorum.backtest(BTC, log="decisions", verdicts=run, **SHORT)
     for name in ("trades", "orders", "equity", "positions", "metrics"):
         assert getattr(less, name).to_arrow() == getattr(run, name).to_arrow()
 
@@ -138,7 +140,7 @@ def test_a_log_of_decisions_gives_the_same_tables(run: quorum.Run) -> None:
 @pytest.mark.slow
 def test_a_run_without_trades_warns_and_has_empty_tables(run: quorum.Run) -> None:
     with pytest.warns(quorum.CaveatWarning) as caught:
-        idle = quorum.replay(BTC, end="2024-01-01T01:00")
+        idle = quorum.backtest(BTC, end="2024-01-01T01:00")
     assert (str(caught[-1].message), caught[-1].filename) == ("\n".join(idle.caveats), __file__)
     assert idle.caveats[0] in repr(idle)
     assert (len(idle.trades), idle.trades.schema) == (0, run.trades.schema)
@@ -150,19 +152,19 @@ def test_a_run_without_trades_warns_and_has_empty_tables(run: quorum.Run) -> Non
 
 @pytest.mark.slow
 def test_variants_get_their_own_folders_and_a_replaced_run_says_so() -> None:
-    first, again, other = (quorum.replay(BOOK, cash=cash, report=False, **SHORT) for cash in (9_000, 9_000, 8_000))
+    first, again, other = (quorum.backtest(BOOK, cash=cash, report=False, **SHORT) for cash in (9_000, 9_000, 8_000))
     assert first.folder == again.folder != other.folder
     assert len(first.trades) > 0
-    quorum.replay(BOOK, out=other, report=False, **SHORT)
+    quorum.backtest(BOOK, out=other, report=False, **SHORT)
     with pytest.raises(quorum.QuorumError, match="a later run has replaced this one"):
         other.plot()
 
 
 @pytest.mark.slow
 def test_a_plot_joins_the_ends_of_trades_and_marks_breakers() -> None:
-    limit: dict[str, Any] = {"breakers.max_drawdown_pct": 0.01, "breakers.actions.drawdown": "close"}
+    limit: dict[str, Any] = {"breakers.max_drawdown_pct": 0.01, "breakers.responses.drawdown": "close"}
     with pytest.warns(quorum.CaveatWarning):
-        run = quorum.replay(BTC, report=False, **limit, **SHORT)
+        run = quorum.backtest(BTC, report=False, **limit, **SHORT)
     traces, closed = run.plot().data, [each for each in run.trades.to_pylist() if each["closed_at"]]
     joined = [pair for x in traces if x.line.dash for pair in zip(x.y[::3], x.y[1::3], strict=True)]
     assert closed
@@ -173,7 +175,7 @@ def test_a_plot_joins_the_ends_of_trades_and_marks_breakers() -> None:
 def test_a_replay_runs_in_any_thread_and_leaves_the_output_alone() -> None:
     streams = sys.stdout, sys.stderr
     with ThreadPoolExecutor() as pool:
-        assert len(pool.submit(quorum.replay, BOOK, **SHORT).result().fills) > 0
+        assert len(pool.submit(quorum.backtest, BOOK, **SHORT).result().fills) > 0
     assert (sys.stdout, sys.stderr) == streams
 
 
@@ -194,7 +196,7 @@ def test_an_interrupt_stops_the_caller_and_keeps_the_partial_result(monkeypatch:
         quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", **SHORT)
     assert len(csv.read_csv("swept/sweep.csv")) == 1
     with pytest.raises(KeyboardInterrupt, match="the partial run is in part"):
-        quorum.replay(BOOK, out="part")
+        quorum.backtest(BOOK, out="part")
     assert quorum.Run("part").caveats[0].startswith("Partial")
 
 
@@ -240,11 +242,11 @@ def test_a_sweep_with_failures_keeps_the_complete_one(divisors: list[int]) -> No
 
 
 def test_an_interrupted_run_keeps_the_finished_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    quorum.replay(BOOK, out="run", **SHORT)
+    quorum.backtest(BOOK, out="run", **SHORT)
     finished = Path("run/summary.json").read_bytes()
     _interrupt_backtest(monkeypatch, 1)
     with pytest.raises(KeyboardInterrupt, match="the partial run is in run/partial"):
-        quorum.replay(BOOK, out="run")
+        quorum.backtest(BOOK, out="run")
     assert Path("run/summary.json").read_bytes() == finished
     assert quorum.Run("run/partial").caveats[0].startswith("Partial")
 
@@ -253,9 +255,9 @@ def test_repeating_the_run_of_a_function_keeps_the_users_files() -> None:
     def wanted(bar: Any, last: Any) -> float:
         return 0.1
 
-    notes = quorum.replay(BOOK, rule=wanted, **SHORT).folder / "notes.txt"
+    notes = quorum.backtest(BOOK, rule=wanted, **SHORT).folder / "notes.txt"
     notes.touch()
-    assert quorum.replay(BOOK, rule=wanted, **SHORT).folder == notes.parent
+    assert quorum.backtest(BOOK, rule=wanted, **SHORT).folder == notes.parent
     assert notes.exists()
 
 
@@ -283,7 +285,7 @@ def test_repeating_the_run_of_a_function_keeps_the_users_files() -> None:
     ],
 )
 def test_bad_input_is_refused_before_anything_is_written(arguments: dict[str, Any], sentence: str) -> None:
-    call: Any = quorum.sweep if "vary" in arguments else quorum.replay
+    call: Any = quorum.sweep if "vary" in arguments else quorum.backtest
     with pytest.raises(quorum.QuorumError, match=sentence):
         call(**{"book": BTC} | arguments)
     assert not Path("runs").exists()
@@ -291,7 +293,7 @@ def test_bad_input_is_refused_before_anything_is_written(arguments: dict[str, An
 
 @pytest.mark.slow
 def test_the_chart_marks_the_trades_of_the_chosen_instrument() -> None:
-    run = quorum.replay(EXAMPLES / "pair.yaml", **SHORT)
+    run = quorum.backtest(EXAMPLES / "pair.yaml", **SHORT)
     second = run.summary.instruments[1]
     marked = [y for trace in run.plot(second).data if "entry" in (trace.name or "") for y in trace.y]
     entries = [trip["entry_price"] for trip in run.trades.to_pylist() if trip["instrument"] == second]
@@ -305,7 +307,7 @@ def test_the_chart_marks_the_trades_of_the_chosen_instrument() -> None:
 def test_the_best_row_of_a_sweep_equals_its_replay() -> None:
     vary: dict[str, Any] = {"risk.order_pct": np.arange(10, 0, -5), "strategy.stop_atr": (3, 4.5)}
     swept = quorum.sweep(BTC, vary, cash=50_000, workers=1, **SHORT)
-    best = quorum.replay(BTC, cash=50_000, **swept.best, **SHORT)
+    best = quorum.backtest(BTC, cash=50_000, **swept.best, **SHORT)
     ends = swept.results["end_equity"].to_pylist()
     assert best.summary.end_equity == ends[0] > max(ends[1:])
     assert swept.plot().data[0].type == "heatmap"
@@ -341,11 +343,11 @@ def test_the_function_and_the_command_compare_alike(run: quorum.Run, small: quor
 
 @pytest.mark.slow
 def test_a_comparison_notices_other_data_but_not_a_moved_archive() -> None:
-    before = quorum.replay(BOOK, **SHORT)
+    before = quorum.backtest(BOOK, **SHORT)
     shutil.copytree(EXAMPLES / "archive", "moved")
-    assert quorum.compare(before, quorum.replay(BOOK, archive="moved", **SHORT)).caveats == ()
+    assert quorum.compare(before, quorum.backtest(BOOK, archive="moved", **SHORT)).caveats == ()
     shutil.rmtree("moved/news")
-    assert "different files" in quorum.compare(before, quorum.replay(BOOK, archive="moved", **SHORT)).caveats[0]
+    assert "different files" in quorum.compare(before, quorum.backtest(BOOK, archive="moved", **SHORT)).caveats[0]
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from quorum import Run, columns, replay
+from quorum import Run, backtest, columns
 from quorum.reports.pages.tear_sheet import remarks_of
 from tests.support.cli.commands import quorum
 
@@ -30,7 +30,7 @@ def run_of(closes: list[float], **arguments: Any) -> Run:
     """Replay bars of AAA that open at their close, without costs."""
     prices = dict.fromkeys(("open", "high", "low", "close"), np.array(closes, float))
     bars = pa.table({"date": DAYS[: len(closes)], **prices})
-    return replay(bars={"AAA": bars}, **({"venue": FREE} | arguments))
+    return backtest(bars={"AAA": bars}, **({"venue": FREE} | arguments))
 
 
 def test_an_open_trade_behind_the_return_is_a_caveat_and_has_its_profit() -> None:
@@ -71,7 +71,7 @@ def test_the_doubt_about_fills_is_among_the_caveats() -> None:
     prices = {"open": 100.0, "high": 101.0, "low": 70.0, "close": 100.0}
     bars = pa.table({"date": DAYS[:10], **{name: [price] * 10 for name, price in prices.items()}})
     rule = columns(lambda close: {"entries": close > 0, "stop": close - 1}, frame="numpy")
-    run = replay(bars=bars, rule=rule, venue=FREE)
+    run = backtest(bars=bars, rule=rule, venue=FREE)
     assert "With pessimistic fills" in run.caveats[0]
     assert json.loads((run.folder / "summary.json").read_text())["caveats"] == list(run.caveats)
 
@@ -85,12 +85,14 @@ def test_weights_or_a_signal_that_end_early_are_named_as_they_were_passed(argume
 
 def test_advice_on_frames_is_spelled_as_python_and_works() -> None:
     bars = pa.table({"date": DAYS[:30], "AAA": np.full(30, 100.0)})
-    closes, borrowing = replay(bars=bars, signal=[-1] * 30).caveats
+    closes, borrowing = backtest(bars=bars, signal=[-1] * 30).caveats
     assert closes.startswith("AAA: ")
     assert 'execution={"at": "same_close"}' in closes
     assert 'venue={"borrow_pct": ...}' in borrowing
 
-    (optimistic,) = replay(bars=bars, signal=[-1] * 30, execution={"at": "same_close"}, venue={"borrow_pct": 1}).caveats
+    (optimistic,) = backtest(
+        bars=bars, signal=[-1] * 30, execution={"at": "same_close"}, venue={"borrow_pct": 1}
+    ).caveats
     assert "is optimistic" in optimistic
 
 

@@ -25,7 +25,7 @@ INTEREST = {"interest": {"USD": {"credit_pct": 5}}}
 
 def replayed(folder: Path, calendar: str = "XNYS", wants: str = "LONG", **changes: Any) -> Run:
     changes.setdefault("instruments", [{"id": A, "calendar": calendar, "shortable": True}])
-    return quorum.replay(write_book(folder, [], wants, **changes), out=folder / "run")
+    return quorum.backtest(write_book(folder, [], wants, **changes), out=folder / "run")
 
 
 def dated(table: Any, column: str) -> dict[str, float]:
@@ -109,7 +109,7 @@ def test_a_run_a_sweep_and_their_verdicts_deduct_the_same_cash_rate(tmp_path: Pa
     assert run.summary.buy_and_hold["sharpe"] == pytest.approx(market, abs=1e-6)
     assert [run.metrics["sharpe"], swept.results["sharpe"][0].as_py()] == pytest.approx([own, own], abs=1e-6)
     for folder in (run.folder, swept.folder):
-        assert (figures := read_choice(folder).verdict().figures)
+        assert (figures := read_choice(folder).significance().figures)
         assert figures.sharpe == pytest.approx(own, rel=0.005)
 
 

@@ -37,7 +37,7 @@ def test_a_signal_trades_at_the_next_open(tmp_path: Path, monkeypatch: pytest.Mo
 def test_a_frame_with_its_own_times_is_a_series(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     dated = pa.table({"time": week()["Date"][3:4], "up": [True]})
-    run = api.replay(bars=week(), rule="follow_signal", series={"signal": dated}, report=False)
+    run = api.backtest(bars=week(), rule="follow_signal", series={"signal": dated}, report=False)
     assert run.fills.column("price").to_pylist() == pytest.approx([100.625], abs=0.03)  # known after its close
 
 
@@ -50,7 +50,7 @@ def test_a_faulty_bar_is_named_by_symbol_and_date(
     prices = {"open": 100.0, "high": 103.0, "low": 99.0, "close": 101.0}
     sound = {"date": days} | {name: np.full(len(days), price) for name, price in prices.items()}
     faulty = sound | {"close": np.where(days == np.datetime64("2024-04-13"), close, 101.0)}
-    run = api.replay(bars={"AAA": pa.table(sound), "BBB": pa.table(faulty)}, rule="ema_cross")
+    run = api.backtest(bars={"AAA": pa.table(sound), "BBB": pa.table(faulty)}, rule="ema_cross")
     (caveat,) = (each for each in run.caveats if "BBB on 2024-04-13: " in each)
     assert fate in caveat
 
@@ -68,7 +68,7 @@ def test_a_faulty_bar_is_named_by_symbol_and_date(
 )
 def test_bad_frames_get_a_sentence(arguments: dict[str, Any], refusal: str) -> None:
     with pytest.raises(api.QuorumError, match=refusal):
-        api.replay(**{"bars": week()} | arguments)
+        api.backtest(**{"bars": week()} | arguments)
 
 
 @pytest.mark.slow
@@ -77,7 +77,7 @@ def test_a_series_that_ends_early_is_named(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.chdir(tmp_path)
     times = week()["Date"][:days]
     dated = pa.table({"time": times, "up": [True] * len(times)})
-    api.replay(bars=week(), rule="follow_signal", series={"signal": dated}, report=False, out="run")
+    api.backtest(bars=week(), rule="follow_signal", series={"signal": dated}, report=False, out="run")
     assert ("The signal ends" in (tmp_path / "run/summary.json").read_text()) == (days == 2)
     assert quorum("audit", "run").code == 0
 
@@ -88,7 +88,7 @@ def test_a_frame_of_closes_trades_each_column_at_its_next_close(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     frame = {"Date": week()["Date"], "AA": np.arange(100.0, 108), "BB": [None, None, *np.arange(50.0, 56)]}
-    run = api.replay(bars=frame, signal=[1] * 8, report=False, venue={"slippage_bps": 0})
+    run = api.backtest(bars=frame, signal=[1] * 8, report=False, venue={"slippage_bps": 0})
     assert run.fills.column("price").to_pylist() == pytest.approx([101, 51], abs=0.02)
 
 
@@ -100,7 +100,7 @@ def test_a_function_keeps_its_run_when_only_what_it_reads_changes(
     levels, runs = [], []
     for level in (100.2, 100.6, 100.2):
         levels.append(level)
-        runs.append(api.replay(bars=week(), rule=lambda bar, last: bar.close > levels[-1], **FREE))  # noqa: ARG005
+        runs.append(api.backtest(bars=week(), rule=lambda bar, last: bar.close > levels[-1], **FREE))  # noqa: ARG005
     assert [each.fills.column("price").to_pylist() for each in runs] == [[100.375], [100.75], [100.375]]
     assert runs[0].folder == runs[2].folder
 
@@ -122,7 +122,7 @@ def test_workers_sweep_columns_of_the_bars(tmp_path: Path, monkeypatch: pytest.M
     bars = week() | {"down": [-1] * 8, "up": [1] * 8}
     swept = api.sweep(bars=bars, vary={"signal": ["down", "up"]}, **FREE)
     assert swept.results.column("end_equity").to_pylist() == [BOUGHT_AND_HELD, 99_250]
-    assert api.replay(bars=bars, **swept.best, **FREE).summary.end_equity == BOUGHT_AND_HELD
+    assert api.backtest(bars=bars, **swept.best, **FREE).summary.end_equity == BOUGHT_AND_HELD
 
 
 @pytest.mark.slow
@@ -158,7 +158,7 @@ def test_a_series_that_just_misses_a_rebalance_is_named(
     monkeypatch.chdir(tmp_path)
     friday = week()["Date"][4:5]  # New York closes at 21:00 UTC
     dated = pa.table({"date": friday, "known_at": friday + np.timedelta64(hour, "h"), "value": [1]})
-    run = api.replay(bars=week(), rule=weights, series={"weight": dated}, out="run")
+    run = api.backtest(bars=week(), rule=weights, series={"weight": dated}, out="run")
     is_named = any("just missed a rebalance, first that of 2024-03-08" in each for each in run.caveats)
     assert (is_named, len(run.fills)) == ((True, 0) if hour == 22 else (False, 1))
     assert quorum("audit", "run").code == 0
@@ -168,5 +168,5 @@ def test_a_series_that_just_misses_a_rebalance_is_named(
 def test_invented_weekdays_belong_to_no_exchange(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     bars = {"date": np.busday_offset(np.datetime64("2020-01-01"), np.arange(300)), "close": np.linspace(50, 60, 300)}
-    book = api.replay(bars=bars, signal=[1] * 300).book
+    book = api.backtest(bars=bars, signal=[1] * 300).book
     assert (book.currency, book.instruments[0].calendar) == ("USD", "")

@@ -14,7 +14,7 @@ from tests.support.research.sizes import FREE, Row, answering, bars_of, quantiti
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 
-CLOSING = {"max_daily_loss_pct": 2, "actions": {"daily_loss": "close"}}
+CLOSING = {"max_daily_loss_pct": 2, "responses": {"daily_loss": "close"}}
 FALL: list[Row] = [100, 100, (100, 95), 95, (96, 97), (98, 97), 97]
 """It trips the breaker on 3 March, which then halts 4 March."""
 
@@ -50,7 +50,7 @@ def test_a_fill_inside_its_bar_raises_no_alarm(panic: float, at: str) -> None:
 
 def test_a_sale_at_an_open_does_not_count_against_a_later_bar() -> None:
     thin = bars_of([100] * 8, "A").set_column(6, "volume", pa.array([10_500.0] * 8))
-    run = quorum.replay(
+    run = quorum.backtest(
         bars=pa.concat_tables([thin, bars_of([100] * 8, "B")]),
         rule=answering([2, 2, FLAT, FLAT, FLAT, SHORT], [FLAT, FLAT, LONG]),
         instruments=[{"id": f"{each}@file", "lot_size": 1, "shortable": True} for each in "AB"],

@@ -29,15 +29,9 @@ def test_type_checkers_see_the_names_that_exist() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("order", [1, -1])
-def test_replay_is_a_function_and_a_package_in_any_order(order: int, tmp_path: Path) -> None:
-    imports = ["from quorum import replay", "from quorum.replay.run import Run"][::order]
-    checks = [
-        "import inspect, quorum",
-        "assert replay is quorum.replay and callable(replay) and replay.run.Run is Run",
-        "print(inspect.signature(replay), inspect.getdoc(replay))",
-    ]
-    assert re.match(r"\(book: .* Backtest a book", python(tmp_path, "-c", "\n".join(imports + checks)))
+def test_the_name_replay_leads_to_backtest(tmp_path: Path) -> None:
+    program = "import quorum\ntry: quorum.replay()\nexcept AttributeError as error: print(error)"
+    assert "quorum.backtest" in python(tmp_path, "-c", program)
 
 
 @pytest.mark.nightly

@@ -59,7 +59,7 @@ def test_a_random_signal_equals_the_plain_loop(seed: int) -> None:
     values = random.choice([0, 1, -1, 2, *random.uniform(-2, 3, 4), *random.uniform(0, 1, 4)], 60)
     signal = values.repeat(random.integers(1, 4, 60))[:60].tolist()
     instruments = [{"id": "A@file", "lot_size": 1e-6, "shortable": True}]
-    run = quorum.replay(
+    run = quorum.backtest(
         bars=bars_of(closes, "A").select(["date", "symbol", "close"]),
         signal=signal,
         instruments=instruments,

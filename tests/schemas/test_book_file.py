@@ -45,7 +45,7 @@ def test_every_book_in_the_repository_matches_the_schema() -> None:
         "instruments: [{id: A@x, lot_size: 1e-8, tick_size: 1}]",
         "risk: {order_pct: 5, max_order_notional: null, hours: {x: {sessions: [09:30-16:00], holidays: [2024-12-25]}}}",
         "consensus: {weights: accuracy}",
-        "breakers: {max_drawdown_pct: 5, actions: {drawdown: close}}",
+        "breakers: {max_drawdown_pct: 5, responses: {drawdown: close}}",
         "rag: {}",
         "rag:",
         "venue: {slippage_bps: 0, maker_bps: -1}",
@@ -70,7 +70,7 @@ def test_schema_and_reader_accept_what_people_write(text: str) -> None:
         "strategy: {mode: whim}",
         "models: {a: {kind: trend, latency: 1}}",
         "models: {a: {}}",
-        "breakers: {actions: {drawdwn: close}}",
+        "breakers: {responses: {drawdwn: close}}",
         "{features: {bar_s: long}}",
     ],
 )

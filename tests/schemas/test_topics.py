@@ -9,8 +9,8 @@ import pytest
 from quorum.schemas.base import Event
 from quorum.schemas.events import (
     accounting,
-    actions,
     control,
+    corporate_actions,
     decisions,
     documents,
     execution,
@@ -32,7 +32,7 @@ from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF, Topi
 
 MODULES = (
     accounting,
-    actions,
+    corporate_actions,
     control,
     decisions,
     documents,

@@ -82,7 +82,7 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
 
 
 def decided(seed: int, order: str, monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
-    """Return a book's decisions at each journal entry, without ids; `order` seeds the shuffling of its instruments."""
+    """Return a book's decisions at each journal record, without ids; `order` seeds the shuffling of its instruments."""
 
     def moved(_: Random, book: Book, known: object) -> Book:
         instruments = sorted(book.instruments, key=lambda instrument: instrument.id)

@@ -141,7 +141,7 @@ def test_the_mixed_seeds_cover_the_events_and_the_kinds_of_order() -> None:
     filled = {fill.order for fill in fills}
     orders = [order for order in all_of(OrderRequested, events) if order.id in filled]
     assert {order.exit_kind for order in orders} >= set(
-        "early_exit limit_exit rebalance rule_stop rule_target scale_out time_exit trailing_stop".split()
+        "early_exit limit_exit rebalance rule_stop rule_take_profit scale_out time_exit trailing_stop".split()
     )
     assert any(order.is_stop_entry for order in orders)
     assert any(order.trigger_pct for order in orders)

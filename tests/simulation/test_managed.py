@@ -32,7 +32,7 @@ def with_only(**exits: Any) -> list[Run]:
 
 
 def orders_of(runs: list[Run]) -> list[list[OrderRequested]]:
-    """Return the orders without their ids, which depend on the number of clock ticks."""
+    """Return the orders without their ids, which depend on the number of clock events."""
     ids = dict.fromkeys(("id", "cause", "approval", "protects", "replaces"), "")
     return [[replace(order, seq=0, **ids) for order in all_of(OrderRequested, each.events)] for each in runs]
 
@@ -65,7 +65,7 @@ def test_levels_in_percent_trade_like_those_of_a_rule(seed: int) -> None:
 
     def fills(terms: str, exits: dict[str, float]) -> list[tuple[object, ...]]:
         rule = rule_file(f"return Want(LONG if bar.close > mean else SHORT, {terms})", "mean=ema(10)")
-        plain = {"strategy.stop_atr": None, "strategy.target_atr": None, "venue.max_volume_pct": None}
+        plain = {"strategy.stop_atr": None, "strategy.take_profit_atr": None, "venue.max_volume_pct": None}
         scenario = scenario_with(seed, "no-voters").with_settings(plain | {"strategy.rule": rule, "exits": exits})
         return [(x.occurred_at, x.key, x.side, x.quantity, x.price) for x in all_of(OrderFilled, run(scenario).events)]
 

@@ -10,12 +10,12 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from quorum import CaveatWarning, QuorumError, columns, replay, sweep
+from quorum import CaveatWarning, QuorumError, backtest, columns, sweep
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.weights import WeightsWanted
@@ -66,7 +66,7 @@ def backtested(function: Any, **options: Any) -> None:
 
 @pytest.mark.parametrize("source", [SIGNAL, WEIGHTS], ids=["signal", "weights"])
 def test_one_call_gives_the_log_of_a_call_per_bar(source: str, capsys: pytest.CaptureFixture[str]) -> None:
-    book, split = book_of(source), [event(ActionTaken, 30.5, "A/USD@x", action="split", per_share=2.0)]
+    book, split = book_of(source), [event(CorporateActionTaken, 30.5, "A/USD@x", action="split", per_share=2.0)]
     list(engine_of(book, by_bar := MemoryLog()).run([MARKET], split))
     run = Backtest(book, Data([MARKET], split), sink=(at_once := MemoryLog()))
     run.foresee()
@@ -186,7 +186,7 @@ def test_one_warning_puts_routine_caveats_last(tmp_path: Path, monkeypatch: pyte
     bars = pa.table({"date": np.busday_offset("2024-01-04", np.arange(60), "forward"), "close": [100.0] + [104.0] * 59})
     rule = columns(lambda close: {"short_entries": close == 100, "stop": close + 10}, frame="numpy")
     with pytest.warns(CaveatWarning) as caught:
-        run = replay(bars=bars, rule=rule)
+        run = backtest(bars=bars, rule=rule)
     ((stop, closes, levels, routine),) = (str(each.message).splitlines() for each in caught)
     assert stop.startswith("The function's `stop` changed during trades")
     assert 'execution={"at": "same_close"}' in closes
@@ -210,7 +210,7 @@ def test_a_sweep_fails_only_the_settings_that_look_ahead(tmp_path: Path) -> None
 @pytest.mark.slow
 def test_a_late_start_sees_all_earlier_bars_in_a_replay_in_an_audit_and_live(tmp_path: Path) -> None:
     path, out = write_model(tmp_path, "np.arange(len(strength)) >= 200", "close"), tmp_path / "run"
-    (fill,) = replay(path, start="2024-01-01T03:00", end=END, out=out).fills.to_pylist()
+    (fill,) = backtest(path, start="2024-01-01T03:00", end=END, out=out).fills.to_pylist()
     assert str(fill["timestamp"]).startswith("2024-01-01 03:21")
     assert "running that code again" in " ".join(quorum("audit", out, "--code", tmp_path / "dip.py").out.split())
     frame = first_rows(book := load_book(path), 201)

@@ -12,7 +12,7 @@ from quorum import indicators as ta
 from quorum.agents.state.snapshot import pack, unpack
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.codec import decode
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.series.define import Bar
@@ -32,8 +32,8 @@ FALLING = [100, 100, 100, 90, 90, 90, 40.5, 40.5, 40.5]
 """The closes of a stock that moves only by its `ACTIONS`."""
 
 
-def action(day: float, kind: str, per_share: float) -> ActionTaken:
-    return event(ActionTaken, day + 0.001, A, action=kind, per_share=per_share)
+def action(day: float, kind: str, per_share: float) -> CorporateActionTaken:
+    return event(CorporateActionTaken, day + 0.001, A, action=kind, per_share=per_share)
 
 
 ACTIONS = [action(3, "dividend", 10.0), action(6, "dividend", 9.0), action(6.001, "split", 2.0)]
@@ -124,7 +124,7 @@ def test_indicators_are_those_of_adjusted_prices_also_after_a_restart(ex_day: in
     book = daily_book("AB")
     parameters = Parameters(SERIES)
 
-    def last_values(prices: Any, actions: list[ActionTaken]) -> list[list[float]]:
+    def last_values(prices: Any, actions: list[CorporateActionTaken]) -> list[list[float]]:
         playback = Playback(book, parameters)
         found = []
         market = frame_of([*days(*map(tuple, prices.tolist())), *days(*closes.tolist(), of=1)], IDS)

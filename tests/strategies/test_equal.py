@@ -72,15 +72,15 @@ def test_a_rule_that_reads_its_position_writes_the_same_log_in_any_batches() -> 
     code = rule_file(
         """
         if held.profit_pct < -0.05 and held.adds < 1:
-            return Want(LONG, limit=bar.low, bars=2, target_pct=0.2)
+            return Want(LONG, limit=bar.low, bars=2, take_profit_pct=0.2)
         if held.minutes > 6:
-            return Want(FLAT, limit=held.peak, target=REMOVE)
-        return last or Want(0.5, trigger=bar.high, trail_pct=0.5, target_pct=0.4, bars=3)
+            return Want(FLAT, limit=held.peak, take_profit=REMOVE)
+        return last or Want(0.5, trigger=bar.high, trail_pct=0.5, take_profit_pct=0.4, bars=3)
         """,
         "held=position",
     )
     expected = replayed(book_with(code), 97)
-    assert all(words in b"".join(expected[0]["orders"]) for words in (b"limit_exit", b"rule_target"))
+    assert all(words in b"".join(expected[0]["orders"]) for words in (b"limit_exit", b"rule_take_profit"))
     assert replayed(book_with(code)) == expected
 
 

@@ -29,7 +29,10 @@ IN_THE_RULE = {
     "no good": ["raise ValueError('\\x1b[2Jno good\\nat all')"],
     "is not defined": ["tomorrow"],
     "above 0": [
-        *(f"return Want(LONG, {x})" for x in ("stop=math.nan", "stop=0", "target=-1", "limit=math.inf", "minutes=-5")),
+        *(
+            f"return Want(LONG, {x})"
+            for x in ("stop=math.nan", "stop=0", "take_profit=-1", "limit=math.inf", "minutes=-5")
+        ),
     ],
     "from -1 to 1": ["return math.nan", "return math.inf", "return 100", "return Want(math.nan)"],
     "not a position": ["return 'BUY'", "return [[LONG]]", "return LONG, None", "return Want(LONG, reason=5)"],

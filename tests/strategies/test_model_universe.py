@@ -12,8 +12,8 @@ import pytest
 from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import load_book
 from quorum.strategies.host.host import Host
@@ -33,7 +33,7 @@ from quorum.indicators import close, rank
 def wanted(bar, last, strength=rank(close)):
     return 1.0 - 2.0 * (strength % 2)
 """
-DELISTING = ActionTaken(id="d", key=NAMES[2], occurred_at=at(102), observed_at=at(102), action="delisting")
+DELISTING = CorporateActionTaken(id="d", key=NAMES[2], occurred_at=at(102), observed_at=at(102), action="delisting")
 
 
 def market(seed: int) -> Frame:

@@ -358,7 +358,11 @@ def random_ladders(random: Random, closes: list[int]) -> Iterator[list[dict[str,
             orders = [{"position": each} for each in random.sample((0.25, 0.5, 0.75, 1), random.choice((1, 1, 2, 3)))]
             for order in orders[random.random() < 0.4 :]:
                 order[random.choice(("limit", "limit", "trigger"))] = close + random.randint(-4, 2) + 0.3
-        levels = ("stop", close - random.randint(4, 8) - 0.5, 0.5), ("target", close + 7, 0.2), ("trail_pct", 4, 0.1)
+        levels = (
+            ("stop", close - random.randint(4, 8) - 0.5, 0.5),
+            ("take_profit", close + 7, 0.2),
+            ("trail_pct", 4, 0.1),
+        )
         wants = [each | {name: value for name, value, chance in levels if random.random() < chance} for each in orders]
         yield wants if random.random() < 0.7 else []
 

@@ -57,10 +57,10 @@ def test_the_rule_waits_for_its_indicators_and_takes_the_settings_of_the_book() 
 
 
 def test_terms_reach_the_orders_and_a_limit_is_never_rounded_against_the_book() -> None:
-    orders = orders_in(scene_of("return Want(LONG, stop=90, target=120, limit=99.509)").market([100]))
+    orders = orders_in(scene_of("return Want(LONG, stop=90, take_profit=120, limit=99.509)").market([100]))
     assert (orders["entry"].order_type, orders["entry"].limit_price) == ("limit", Decimal("99.5"))
     assert orders["entry"].expires_at == 0
-    assert (orders["stop"].trigger_price, orders["target"].trigger_price) == (Decimal(90), Decimal(120))
+    assert (orders["stop"].trigger_price, orders["take_profit"].trigger_price) == (Decimal(90), Decimal(120))
 
 
 @pytest.mark.parametrize(("stop", "expected"), [(99, (99, None)), (50, (None, 4))])
@@ -71,7 +71,7 @@ def test_the_nearer_stop_of_rule_and_book_counts(stop: int, expected: tuple[int 
     assert (order.trigger_price, order.trigger_distance) == expected
 
 
-@pytest.mark.parametrize("terms", ["stop=101", "stop=99, limit=98", "target=99"])
+@pytest.mark.parametrize("terms", ["stop=101", "stop=99, limit=98", "take_profit=99"])
 def test_a_passed_level_rejects_the_entry_once(terms: str) -> None:
     answers = scene_of(f"return Want(LONG, {terms})", reenter=False, strategy={"stop_atr": 2}).market([100] * 5)
     assert sum(each.reason.startswith("the price has passed the") for each in all_of(TradeRejected, answers)) == 1
@@ -99,7 +99,7 @@ def test_a_limit_fills_in_the_bar_of_its_arrival_if_that_closes_through_it() -> 
 
 def bracket_fills(*bars: Event) -> list[float]:
     venue = {"slippage_bps": 0, "max_volume_pct": None, "latency_ms": 10_000, "stop_overrun_pct": 50}
-    book, log = rule_book(rule_file("return Want(LONG, limit=99, stop=97, target=103)"), venue=venue), MemoryLog()
+    book, log = rule_book(rule_file("return Want(LONG, limit=99, stop=97, take_profit=103)"), venue=venue), MemoryLog()
     list(engine_of(book, log).run([Frame.of_events([bar(1, 100), *bars], (BTC,))]))
     return [float(fill.price) for fill in all_of(OrderFilled, map(decode, log.lines["journal"]))]
 

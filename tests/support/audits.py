@@ -21,7 +21,7 @@ from tests.support.tiers import TIER
 
 AUDITS_ALL = TIER == "nightly" or os.environ.get("QUORUM_AUDIT") == "all"
 MAX_ENTRIES = 20_000
-"""Number of journal entries above which a run is audited only if all runs are."""
+"""Number of journal records above which a run is audited only if all runs are."""
 
 
 class Auditor:

@@ -29,7 +29,7 @@ from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.series.define import Definition, Series
 from quorum.series.graph import Graph
 from quorum.strategies.host.errors import described
@@ -109,10 +109,14 @@ class Indicators:
             if self._drawn and self.instrument in self._names:
                 read = self._names if self._playback.inputs.is_aligned else (self.instrument,)
                 frame, self._seq = market.frame_after(self._seq, self._names, read)
-                actions = [x for x in timeline.of(ActionApplied) if x.action == "split"]
+                actions = [x for x in timeline.of(CorporateActionApplied) if x.action == "split"]
                 splits = [(name, *each) for name in read for each in Shares.of(actions, name, 0).splits]
-                ended = [_delisting(each) for each in timeline.of(ActionApplied) if each.action == "delisting"]
-                paid = [_dividend(each, actions) for each in timeline.of(ActionApplied) if each.action == "dividend"]
+                ended = [_delisting(each) for each in timeline.of(CorporateActionApplied) if each.action == "delisting"]
+                paid = [
+                    _dividend(each, actions)
+                    for each in timeline.of(CorporateActionApplied)
+                    if each.action == "dividend"
+                ]
                 if len(frame):
                     bars, frame = timeframe_of(timeline, self.instrument, self._every_s), without_splits(frame, splits)
                     await asyncio.to_thread(self._advance, frame, ended + paid, bars, first // NS_PER_S)
@@ -120,7 +124,9 @@ class Indicators:
             if chart.candles.time_s and self._table.shape[1] > 1:
                 self._add_to(chart)
 
-    def _advance(self, frame: Frame, actions: list[ActionTaken], timeframe: Timeframe, kept_from_s: int) -> None:
+    def _advance(
+        self, frame: Frame, actions: list[CorporateActionTaken], timeframe: Timeframe, kept_from_s: int
+    ) -> None:
         playback, k = self._playback, self._names.index(self.instrument)
         bars = playback.play(self._pieces(frame), actions)
         rows = ((bar.time, *playback.values(bar)) for bar in bars if bar.instrument == k)
@@ -168,16 +174,16 @@ def _follows_from_prices(drawn: Drawn, graph: Graph, every_s: int, timeline: Tim
     return has_series and not (graph.reads("tone", "position") or graph.dividends)
 
 
-def _delisting(applied: ActionApplied) -> ActionTaken:
+def _delisting(applied: CorporateActionApplied) -> CorporateActionTaken:
     at = applied.observed_at
-    return ActionTaken(id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="delisting")
+    return CorporateActionTaken(id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="delisting")
 
 
-def _dividend(applied: ActionApplied, splits: list[ActionApplied]) -> ActionTaken:
+def _dividend(applied: CorporateActionApplied, splits: list[CorporateActionApplied]) -> CorporateActionTaken:
     """Return a dividend per share from before all splits, as the rule counts it."""
     at = applied.observed_at
     amount = float(applied.price) * (1.0 / applied.factor - 1.0) * Shares.of(splits, applied.key, at + 1).unit
-    return ActionTaken(
+    return CorporateActionTaken(
         id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="dividend", per_share=amount
     )
 

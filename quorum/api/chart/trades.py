@@ -16,7 +16,7 @@ from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import Booking
 from quorum.schemas.events.lifecycle import BookChanged
 
@@ -54,7 +54,7 @@ class Trades:
             found = None if topic == "signals" else timeline.get(id, (topic,))  # the table has no votes
             return found if type(found) in LINKS[topic] else None
 
-        if isinstance(event := timeline.get(position.cause, ("fills", "orders")), Booking | ActionApplied):
+        if isinstance(event := timeline.get(position.cause, ("fills", "orders")), Booking | CorporateActionApplied):
             self._trading.add(event, position, Reason.of(position.order, find))
 
     def _written(self) -> str:

@@ -18,14 +18,14 @@ from quorum.reports.timeline.market import Prices
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, text_keys_of
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.zones import HOUR_S
 
 MAX_ORDERS = 1_000
-"""Most orders in a span for which stops and targets are drawn."""
+"""Most orders in a span for which stops and take-profits are drawn."""
 MAX_MARKED = 10_000
 """Most votes, and most texts, in a span that are marked."""
 FEW_BARS = 30
@@ -73,7 +73,7 @@ def chart_of(
     if is_chosen and (fitting := _fitting(prices, timeframe, first, last, focus or end, most)):
         (first, last), end = fitting, min(end, timeframe.end_of(fitting[1]) * NS_PER_S)
         notes.append(f"{most:,} candles of this period are shown; drag the chart to see the others.")
-    actions = timeline.of(ActionApplied)
+    actions = timeline.of(CorporateActionApplied)
     shares, view = Shares.of(actions, instrument, end), (first, dated.end_of(last))
     start = timeframe.start_of(first) * NS_PER_S + 1
     end = min(timeframe.end_of(last) * NS_PER_S, max(end, timeline.now))
@@ -92,7 +92,7 @@ def chart_of(
         found = (each for kind in kinds for each in timeline.between(first, last, kind))
         return [each for each in found if each.key in keys and each.observed_at >= start]
 
-    events = own(OrderFilled, ActionApplied) + [each for each in own(*HALTS) if not timeline.is_refused(each)]
+    events = own(OrderFilled, CorporateActionApplied) + [each for each in own(*HALTS) if not timeline.is_refused(each)]
     for name, kinds in _FREQUENT.items():
         if len(found := own(*kinds)) > MAX_MARKED:
             crowded.append(name)
@@ -130,7 +130,9 @@ def chart_of(
 def _holdings_of(timeline: Timeline, marks: Curve) -> Holdings:
     if (holdings := _holdings.get(timeline)) is None:
         curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
-        holdings = Holdings(timeline.book, [*timeline.of(PositionChanged), *timeline.of(ActionApplied)], curves, marks)
+        holdings = Holdings(
+            timeline.book, [*timeline.of(PositionChanged), *timeline.of(CorporateActionApplied)], curves, marks
+        )
         if timeline.buy_and_hold:  # a completed run, which never changes
             _holdings.setdefault(timeline, holdings).prepare()
     return holdings
@@ -160,7 +162,7 @@ def _levels(timeline: Timeline, orders: list[OrderRequested], timeframe: Timefra
         if (level := level_of(order, entry, ticks.get(order.instrument))) is not None:
             ends = (timeframe.candle_of(each.observed_at) for each in timeline.answers_to(order.id) if ends_order(each))
             price = float(level) * float(shares.factor(order.observed_at))
-            kind = order.role if order.role in ("stop", "target") else "limit"
+            kind = order.role if order.role in ("stop", "take_profit") else "limit"
             yield Box(kind, order.id, timeframe.candle_of(order.observed_at), next(ends, None), price, price)
 
 

@@ -155,7 +155,7 @@ class Venue:
         max_quantity: Quantity | None = None,
         limit_price: Price | None = None,
         stop_price: Price | None = None,
-        target_price: Price | None = None,
+        take_profit_price: Price | None = None,
     ) -> Order:
         """Propose a trade. Risk may cut or reject it, and then a person must confirm it in the web UI; you cannot.
 
@@ -172,7 +172,7 @@ class Venue:
             "max_quantity": max_quantity,
             "limit_price": limit_price,
             "stop_price": stop_price,
-            "target_price": target_price,
+            "take_profit_price": take_profit_price,
         }
         path = f"{self._path(book)}/orders"
         return msgspec.convert(await self._api.send("POST", path, {"wait_s": WAIT_S}, body, WAIT_S), Order)

@@ -104,7 +104,9 @@ class Questions:
         return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=seq_of))))
 
     def vote(self, closing: QuestionEnd, seq: int) -> RecordedVote:
-        """Return the vote that the event `closing` ended, with the answers and outcome known by journal entry `seq`."""
+        """Return the vote that the event `closing` ended, with the answers and outcome known by journal record
+        `seq`.
+        """
         reached = closing if isinstance(closing, ConsensusReached) else None
         request = self._requests.get(closing.question)
         prices = (part for part in request.prompt if isinstance(part, PricePart)) if request else ()

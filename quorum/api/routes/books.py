@@ -1,4 +1,4 @@
-"""One book over time: its state after any journal entry, its events, and why it did or did not trade."""
+"""One book over time: its state after any journal record, its events, and why it did or did not trade."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events import accounting, decisions, execution
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
 from quorum.streams.ops.status import BookStatus
 
@@ -40,7 +40,7 @@ GROUPS: dict[Group, tuple[type[Event], ...]] = {
         *_in_topics("control", "targets", "proposals", "risk-decisions", "alerts", "books"),
         execution.OrderFilled,
         execution.FundingPaid,
-        ActionApplied,
+        CorporateActionApplied,
     ),
     "orders": (*_in_topics("orders", "fills"), accounting.PositionChanged),
     "votes": tuple(kind for kind in _in_topics("verdicts", "signals") if kind not in _VETTING),
@@ -58,7 +58,7 @@ Opened = Annotated[Timeline, Depends(_timeline)]
 
 
 async def _position(timeline: Opened, seq: Seq = None, at: Time = None) -> int:
-    """Return the journal entry that a request means: `seq`, the last one by the time `at`, or else the newest."""
+    """Return the journal record that a request means: `seq`, the last one by the time `at`, or else the newest."""
     if at and at < 10**16:
         raise QuorumError(f"at={at} is a time in 1970; give it in nanoseconds since the epoch")
     if seq is None:
@@ -70,7 +70,7 @@ Position = Annotated[int, Depends(_position)]
 
 
 class Moment(msgspec.Struct, frozen=True, kw_only=True):
-    """A book's state after one journal entry, and where that is in the log."""
+    """A book's state after one journal record, and where that is in the log."""
 
     id: str
     state: BookState
@@ -102,7 +102,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 @router.get("/state", **returns(Moment))
 async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Position) -> Json:
-    """Return positions, working orders, votes and everything pending after a journal entry, by default the newest.
+    """Return positions, working orders, votes and everything pending after a journal record, by default the newest.
 
     A position outside the loaded log is moved to its nearer end; `state.seq` says which entry is shown.
     """
@@ -134,8 +134,8 @@ async def list_events(
 ) -> Json:
     """List the last events up to position `until`, or the first ones after position `after`.
 
-    A page never splits a journal entry, so it may exceed `limit`, and paging by position misses nothing. Market data
-    and clock ticks are not listed.
+    A page never splits a journal record, so it may exceed `limit`, and paging by position misses nothing. Market data
+    and clock events are not listed.
     """
     types, last = GROUPS[group], timeline.last_seq if until is None else min(until, timeline.last_seq)
     page = timeline.up_to(last, limit, types) if after is None else timeline.after(after, limit, types)
@@ -163,13 +163,13 @@ async def explain_event(
 async def explain_standstill(
     timeline: Opened, seq: Position, instrument: Annotated[str, Query(max_length=200, description="Default: all.")] = ""
 ) -> Json:
-    """Return why the book was opening no position as of journal entry `seq`, and the trades it had recently missed."""
+    """Return why the book was opening no position as of journal record `seq`, and the trades it had recently missed."""
     return Json(why_not(timeline, seq, only=instrument))
 
 
 @router.get("/settings", **returns(Settings))
 async def get_settings(timeline: Opened, seq: Position) -> Json:
-    """Return the book's settings after a journal entry. Limits that operators changed since are in its state."""
+    """Return the book's settings after a journal record. Limits that operators changed since are in its state."""
     book: Book = timeline.book_at(seq)
     return Json(Settings(settings={name: _plain(getattr(book, name)) for name in SHOWN_SETTINGS}))
 

@@ -41,7 +41,7 @@ class RoundTrips(msgspec.Struct, frozen=True):
 
 @router.get("/result", **returns(TearSheet | None))
 async def get_result(book: BookId, sources: Served) -> Json:
-    """Return a run's figures, costs, verdict on luck, caveats and equity, as its report shows them.
+    """Return a run's figures, costs, significance test, caveats and equity, as its report shows them.
 
     The answer is null for a live book, and for a run that did not complete or kept no log.
     """

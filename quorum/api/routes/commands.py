@@ -1,4 +1,4 @@
-"""`POST /books/{book}/commands`: an operator's commands. Each becomes a journal entry with who gave it and why."""
+"""`POST /books/{book}/commands`: an operator's commands. Each becomes a journal record with who gave it and why."""
 
 from __future__ import annotations
 

@@ -146,10 +146,10 @@ async def prediction_history(
     sources: Served,
     symbol: Symbol,
     book: BookId = None,
-    before: Annotated[int | None, Query(ge=1, description="Only votes before this journal entry.")] = None,
+    before: Annotated[int | None, Query(ge=1, description="Only votes before this journal record.")] = None,
     limit: Annotated[int, Query(ge=1, le=1_000)] = 100,
 ) -> Json:
-    """Return past votes with each model's answer and how it turned out. A page never splits a journal entry."""
+    """Return past votes with each model's answer and how it turned out. A page never splits a journal record."""
     source, timeline, instrument = await find_subject(sources, symbol, book)
     last, notes = timeline.last_seq, cautions(source, timeline, sources.problem)
     questions = await QUESTIONS.of(timeline)

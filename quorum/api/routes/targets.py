@@ -95,7 +95,7 @@ def _event_of(body: bytes, book: str, holder: str) -> TargetsStated:
 
 
 def _processed_as(follower: Follower, event: TargetsStated) -> int:
-    """Return the journal entry once the desk has processed it, or 0. Raises HTTPException if the sequencer refuses."""
+    """Return the journal record once the desk has processed it, or 0. Raises HTTPException if the sequencer refuses."""
     if letter := next((each for each in follower.dead_letters if each.key == event.id), None):
         raise HTTPException(HTTPStatus.CONFLICT, f"the targets were refused: {letter.reason}")
     timeline = follower.timelines.get(event.book)

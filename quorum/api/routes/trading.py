@@ -48,7 +48,7 @@ class OrderRequest(BaseModel, extra="forbid"):
     )
     limit_price: Price | None = None
     stop_price: Price | None = None
-    target_price: Price | None = None
+    take_profit_price: Price | None = None
 
 
 class LeverageRequest(BaseModel, extra="forbid"):

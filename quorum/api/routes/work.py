@@ -241,7 +241,7 @@ class Deleted(msgspec.Struct):
 async def remove_result(jobs: Working, sources: Served, result: str, written_at: WrittenAt = None) -> Json:
     """Delete a finished run or study in the workspace, and name the other files in its folder, which stay.
 
-    Its book, its data and paid answers are kept, and the verdict on luck still counts it as an attempt.
+    Its book, its data and paid answers are kept, and the significance test still counts it as an attempt.
     """
     await sources.discover()
     source, folder = sources.find_result(result)

@@ -42,7 +42,7 @@ DETAILS: dict[OrderStatus, str] = {
 
 
 def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Account:
-    """Return a book's cash, prices, positions and open orders after its newest journal entry.
+    """Return a book's cash, prices, positions and open orders after its newest journal record.
 
     `now` is the current time in ns for a live book, and None for a finished run.
     """
@@ -66,7 +66,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
         max_leverage=most_pct and most_pct / 100,
         slippage_bps=book.venue.slippage_bps,
         accepts_orders=book.risk.manual_trades and now is not None,
-        breakers=[each.rule for each in state.breakers if each.action != "alert"],
+        breakers=[each.rule for each in state.breakers if each.response != "alert"],
         tickers=tickers,
         positions=positions,
         venue_orders=[venue_order(timeline, each.order, each.level) for each in state.orders],
@@ -78,7 +78,7 @@ def _ticker(
     timeline: Timeline, book: Book, state: BookState, terms: Instrument, held: InstrumentState, now: int | None
 ) -> Ticker:
     sides: list[Target] = ["long", "short"] if terms.shortable else ["long"]
-    halted = {each.key for each in state.breakers if each.action in HALTING}
+    halted = {each.key for each in state.breakers if each.response in HALTING}
     is_halted = terms.kept_flat or state.book in halted or terms.id in halted
     if terms.expiry and not book.is_current(terms, now or state.at):
         sides = []

@@ -1,6 +1,6 @@
 """Deletes a finished run or study. Only files that Quorum wrote as its result go, so any others stay, at any depth.
 
-The log of trials is outside these folders, so the verdict on luck still counts what was deleted.
+The log of trials is outside these folders, so the significance test still counts what was deleted.
 """
 
 from __future__ import annotations

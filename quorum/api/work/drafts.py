@@ -176,7 +176,7 @@ class Planner:
         if "rag" in values:
             values["rag"] = {} if values["rag"] else None
         for rule, row in BREAKERS.items():
-            defaults = {f"breakers.actions.{rule}": row.action, f"breakers.resets.{rule}": row.reset}
+            defaults = {f"breakers.responses.{rule}": row.response, f"breakers.resets.{rule}": row.reset}
             values |= {path: values[path] or default for path, default in defaults.items() if path in values}
         return values
 
@@ -317,7 +317,7 @@ class Planner:
         """
         book, models = self._base, self._draft.models
         paths = ["risk.max_exposure_pct" if book.has_portfolio else "risk.order_pct", "risk.max_position_pct"]
-        paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.target_atr"]
+        paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.take_profit_atr"]
         paths += ["venue.taker_bps", "features.bar_s"]
         paths += ["instruments.0.shortable"] if len(book.instruments) == 1 else []
         if (self._draft.rule or self.options.rule) == "ema_cross":

@@ -34,7 +34,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.checks import EARLIEST_NS, check
 from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import ArchiveError, RefusedError
-from quorum.schemas.events.actions import ActionKind, ActionTaken
+from quorum.schemas.events.corporate_actions import ActionKind, CorporateActionTaken
 
 ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
 """Columns of bars that show corporate actions."""
@@ -98,12 +98,12 @@ def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
     return (paid > before / 10) & (falls[1:-1] < paid / 4) & (np.fmax(falls[:-2], falls[2:]) < paid * 0.75)
 
 
-def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
+def events_of(told: Iterable[Told], source: str) -> list[CorporateActionTaken]:
     """Convert one source's corporate actions to events, adding up different dividends of one day.
 
     Raises ArchiveError.
     """
-    events: dict[str, ActionTaken] = {}
+    events: dict[str, CorporateActionTaken] = {}
     for key, at, action, value, symbol in dict.fromkeys(told):
         name = action_id(key, action, at, source)
         if name in events and action != "dividend":
@@ -112,7 +112,7 @@ def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
             )
         whole = float(f"{value + events[name].per_share:.12g}") if name in events else value
         kind = cast("ActionKind", action)
-        events[name] = ActionTaken(
+        events[name] = CorporateActionTaken(
             id=name, key=key, occurred_at=at, observed_at=at, action=kind, per_share=whole, symbol=symbol
         )
         try:

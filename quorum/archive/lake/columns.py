@@ -18,7 +18,7 @@ from quorum.archive.lake.kafka_record import packed
 from quorum.archive.layout import DEPTH, SCHEMAS, with_depth
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, SeriesPublished, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.wire import headers_of, key_of
@@ -207,7 +207,7 @@ _FLAT: dict[str, type[Event]] = {
     "tweets": TweetPosted,
     "news": NewsPublished,
     "funding": FundingSettled,
-    "actions": ActionTaken,
+    "actions": CorporateActionTaken,
     "series": SeriesPublished,
 }
 """Kinds whose columns are the fields of their event."""

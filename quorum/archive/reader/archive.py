@@ -43,7 +43,7 @@ from quorum.market.frame import Columns, Frame, Published
 from quorum.schemas.base import MARKET, Event, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPIC_OF
 
@@ -188,7 +188,7 @@ class Archive:
         keys = frozenset(each.id for each in self._book.instruments if each.kind == "perpetual")
         return (rate for rate in (self._events(("funding",), keys) if keys else ()) if rate.observed_at >= self.span[0])
 
-    def corporate_actions(self) -> list[ActionTaken]:
+    def corporate_actions(self) -> list[CorporateActionTaken]:
         """Return the corporate actions from the requested start on, or else from the first price on."""
         return [
             each

@@ -29,7 +29,7 @@ from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.actions import DELISTINGS, ActionTaken
+from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionTaken
 
 SAME_ACTION_NS = 4 * NS_PER_DAY
 """Two sources may date one action this far apart: LEAN names the last day before it, and holidays may follow."""
@@ -88,10 +88,10 @@ class Actions:
         """An instrument that fell silent since then may have passed for listed in a warm-up; see `confirmed`."""
         self._noted: dict[str, dict[str, list[int]]] = {}
         self._names: list[Name] = []
-        self._stored: dict[str, list[ActionTaken]] = defaultdict(list)
+        self._stored: dict[str, list[CorporateActionTaken]] = defaultdict(list)
         """By id. A rename is there under both."""
         stored = read_events(file_sequences([file for file in files if file.kind == "actions"]), None, *ALWAYS)
-        for event in cast("Iterator[ActionTaken]", stored):
+        for event in cast("Iterator[CorporateActionTaken]", stored):
             for key in {event.key, event.symbol or event.key}:
                 self._stored[key].append(event)
         self._found = {
@@ -102,7 +102,7 @@ class Actions:
         self.keys = tuple(dict.fromkeys([*(each.id for each in book.instruments), *(name.key for name in self._names)]))
         """The ids to read: the book's, then their earlier and later ones."""
 
-    def _events_of(self, name: Name) -> list[ActionTaken]:
+    def _events_of(self, name: Name) -> list[CorporateActionTaken]:
         """Return the actions of an id in order, at midnight of the instrument's exchange if it names one."""
         hours = self._book.calendars.get(self._book.instruments[name.place].calendar)
         return sorted((at_local_midnight(e, hours.zone) if hours else e for e in self._stored[name.key]), key=order_of)
@@ -123,7 +123,7 @@ class Actions:
                 return name._replace(since=since)  # it took the id of another company
         return name
 
-    def _follow(self, name: Name) -> Iterator[ActionTaken]:
+    def _follow(self, name: Name) -> Iterator[CorporateActionTaken]:
         """Yield a company's actions up to its delisting, and collect its names."""
         events = self._events_of(name)
         for event in (each for each in events if each.key == name.key and each.occurred_at >= name.since):
@@ -148,7 +148,7 @@ class Actions:
                 break
         self._names.append(name)
 
-    def _moves(self, rename: ActionTaken) -> bool:
+    def _moves(self, rename: CorporateActionTaken) -> bool:
         """Return whether the archive has prices under the new id. Some sources keep all under one."""
         return self._has_prices(rename.symbol, rename.occurred_at, ALWAYS[1])
 
@@ -173,7 +173,7 @@ class Actions:
         return rows.of(places).at(np.flatnonzero(places >= 0))
 
     @cached_property
-    def events(self) -> list[ActionTaken]:
+    def events(self) -> list[CorporateActionTaken]:
         """The corporate actions that a replay applies, in order.
 
         Raises ArchiveError if one takes effect inside a bar.
@@ -181,9 +181,9 @@ class Actions:
         kept = [event for place in self._found for event in self._chosen(place)]
         return sorted([*map(self._in_time, self._after_bars(kept)), *self._assumed(kept)], key=order_of)
 
-    def _chosen(self, place: int) -> list[ActionTaken]:
+    def _chosen(self, place: int) -> list[CorporateActionTaken]:
         """Return one instrument's actions in the span, with dividends per share of its prices."""
-        key, kept = self._book.instruments[place].id, list[ActionTaken]()
+        key, kept = self._book.instruments[place].id, list[CorporateActionTaken]()
         told = [each for each in self._found[place] if self._span[0] <= each.observed_at < self._span[1]]
         included, unchecked = self._judge_splits(place) if told else ([], [])
         for event in sorted(told, key=lambda each: not self._is_beside(each)):
@@ -208,12 +208,12 @@ class Actions:
                 kept.append(replace(event, key=key, per_share=amount))
         return kept
 
-    def _judge_splits(self, place: int) -> tuple[list[ActionTaken], list[ActionTaken]]:
+    def _judge_splits(self, place: int) -> tuple[list[CorporateActionTaken], list[CorporateActionTaken]]:
         """Return the splits that an instrument's prices are adjusted for, and those of which they do not tell."""
-        told, splits = self._found[place], list[ActionTaken]()
+        told, splits = self._found[place], list[CorporateActionTaken]()
         for event in sorted((e for e in told if e.action == "split"), key=lambda each: not self._is_beside(each)):
             splits += [] if any(_is_same(each, event) for each in splits) else [event]
-        shown, included, unclear, unchecked = (list[ActionTaken]() for _ in range(4))
+        shown, included, unclear, unchecked = (list[CorporateActionTaken]() for _ in range(4))
         for split in sorted(splits, key=order_of, reverse=True):
             if (is_shown := self._is_stated(split)) is None:
                 gap = self._gaps[split.id]
@@ -236,12 +236,12 @@ class Actions:
                 unchecked.append(split)
         return included, unchecked
 
-    def _is_stated(self, split: ActionTaken) -> bool | None:
+    def _is_stated(self, split: CorporateActionTaken) -> bool | None:
         """Return whether the prices show a split according to their import; None if that could not tell."""
         prices = {each.prices for each in self._price_sources(split)}
         return self._is_beside(split) or (False if "adjusted" in prices else "raw" in prices or None)
 
-    def _check_bar(self, key: str, event: ActionTaken) -> None:
+    def _check_bar(self, key: str, event: CorporateActionTaken) -> None:
         """Refuse an action inside a bar, which does not tell which of its fills and prices came before it."""
         gap = self._gaps.get(event.id, Gap())
         if not (gap.is_inside and gap.before and gap.open):
@@ -273,7 +273,7 @@ class Actions:
                 self._noted.setdefault(key, {}).setdefault("dividends", [])
         return self._noted
 
-    def _note(self, key: str, what: str, event: ActionTaken) -> None:
+    def _note(self, key: str, what: str, event: CorporateActionTaken) -> None:
         noted = self._noted.setdefault(key, {})
         noted[what] = sorted({*noted.get(what, ()), event.observed_at})
 
@@ -285,12 +285,12 @@ class Actions:
                 found.setdefault(key, []).append(report)
         return found
 
-    def _price_sources(self, event: ActionTaken) -> list[Report]:
+    def _price_sources(self, event: CorporateActionTaken) -> list[Report]:
         """Return the imports of the bars around a split or a dividend, which may show whether they are adjusted."""
         reports, at = self._sources.get(event.key, ()), utc(event.observed_at)
         return [each for each in reports if each.first <= at < each.last and event.action in ("split", "dividend")]
 
-    def _is_beside(self, event: ActionTaken) -> bool:
+    def _is_beside(self, event: CorporateActionTaken) -> bool:
         """Return whether an action comes from the file of the prices around it."""
         return any(each.source_sha256.startswith(_source_of(event)) for each in self._price_sources(event))
 
@@ -321,7 +321,7 @@ class Actions:
             if (is_long and event.action != "rename") or (event.action == "split" and self._is_stated(event) is None)
         }
 
-    def _gap(self, event: ActionTaken, last: Rows | None, first: Rows | None) -> Gap:
+    def _gap(self, event: CorporateActionTaken, last: Rows | None, first: Rows | None) -> Gap:
         before, close = (row.values.item(0, 3 if row.kind[0] == BAR else 0) if row else 0.0 for row in (last, first))
         if first is None:
             return Gap(before)
@@ -336,7 +336,7 @@ class Actions:
             is_inside = opens.item() < event.occurred_at
         return Gap(before, first.values.item(0, 0), close, is_inside)
 
-    def _after_bars(self, events: list[ActionTaken]) -> list[ActionTaken]:
+    def _after_bars(self, events: list[CorporateActionTaken]) -> list[CorporateActionTaken]:
         """Delay each action from a list until the last bar before it is observed, whose fills are in the old shares."""
         listed = {e.occurred_at for e in events if e.observed_at == e.occurred_at and not self._is_beside(e)}
         times = np.array(sorted(listed), np.int64)
@@ -350,7 +350,7 @@ class Actions:
                     known_at[self._book.instruments[rows.instrument[row]].id, at] = rows.observed_at.item(row)
         return [replace(e, observed_at=known_at.get((e.key, e.observed_at), e.observed_at)) for e in events]
 
-    def _in_time(self, event: ActionTaken) -> ActionTaken:
+    def _in_time(self, event: CorporateActionTaken) -> CorporateActionTaken:
         """Move a delisting that closely follows the book's last price back to that price, where a replay ends."""
         if event.action in DELISTINGS and 0 < event.observed_at - self._ends[0] <= SILENCE_NS:
             return replace(event, occurred_at=self._ends[0], observed_at=self._ends[0])
@@ -368,7 +368,7 @@ class Actions:
                     end = max(end, int(rows.observed_at.max(initial=0)))
         return end, silent_at
 
-    def _assumed(self, kept: list[ActionTaken]) -> Iterator[ActionTaken]:
+    def _assumed(self, kept: list[CorporateActionTaken]) -> Iterator[CorporateActionTaken]:
         """Yield a delisting for each instrument whose imported daily bars end while those of the others go on."""
         instruments, start = self._book.instruments, self._span[0]
         end, silent_at = self._ends if self._are_daily and len(instruments) > 1 else (0, {})
@@ -380,32 +380,32 @@ class Actions:
             )
             if at < end and instruments[k].traded and not has_ended:
                 name = action_id(key, "delisting", at, "assumed")
-                event = ActionTaken(id=name, key=key, occurred_at=at, observed_at=at, action="delisting")
+                event = CorporateActionTaken(id=name, key=key, occurred_at=at, observed_at=at, action="delisting")
                 self._note(key, "assumed", event)
                 yield event
 
 
-def confirmed(actions: Iterable[ActionTaken], now: int) -> list[ActionTaken]:
+def confirmed(actions: Iterable[CorporateActionTaken], now: int) -> list[CorporateActionTaken]:
     """Filter out the delistings that were only inferred from a recent lack of prices, which may just be
     a long holiday.
     """
     return [each for each in actions if _source_of(each) != "assumed" or now - each.occurred_at >= SILENCE_NS]
 
 
-def _source_of(event: ActionTaken) -> str:
+def _source_of(event: CorporateActionTaken) -> str:
     return event.id.rpartition("/")[2]
 
 
-def _day(event: ActionTaken) -> str:
+def _day(event: CorporateActionTaken) -> str:
     return utc(event.occurred_at + EAST_NS)[:10]
 
 
-def _shares_after(event: ActionTaken, splits: Iterable[ActionTaken]) -> float:
+def _shares_after(event: CorporateActionTaken, splits: Iterable[CorporateActionTaken]) -> float:
     """Return what the splits of later days make of one share."""
     return prod(each.per_share for each in splits if each.occurred_at > event.occurred_at + EAST_NS)
 
 
-def _is_same(one: ActionTaken, other: ActionTaken) -> bool:
+def _is_same(one: CorporateActionTaken, other: CorporateActionTaken) -> bool:
     """Return whether two actions of an instrument are one, told by two sources or under two ids."""
     apart = abs(one.occurred_at - other.occurred_at)
     return (

@@ -22,7 +22,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, RefusedError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
@@ -35,7 +35,7 @@ _TYPES: dict[str, type[Event]] = {
     "tweets": TweetPosted,
     "news": NewsPublished,
     "funding": FundingSettled,
-    "actions": ActionTaken,
+    "actions": CorporateActionTaken,
     "series": SeriesPublished,
 }
 Ranked = tuple[int, int, str, str, Event]

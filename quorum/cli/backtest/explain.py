@@ -16,7 +16,7 @@ from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
     from quorum.replay.frictions.table import Frictions
-    from quorum.reports.luck.verdict import Verdict
+    from quorum.reports.luck.significance import Significance
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
     from quorum.streams.workers.lake.session import Session
@@ -102,21 +102,21 @@ def explain(
     frictions = frictions and is_run and not by
     if not frictions:
         refuse_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
-    verdict = choice.verdict(other_trials)
+    significance = choice.significance(other_trials)
     keys = _tables(by or [])
     earned = _earnings(folder, archive, workers, keep) if voters else None
     steps, obstacle = _frictions(folder, session, archive, code or []) if frictions else (None, None)
     profit = _attribution(folder, keys, is_whole=as_json, is_itemized=steps is None) if is_run else None
     if as_json:
         tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned}
-        print_json({"judged": choice.chosen.name, **tables, "luck": verdict})
+        print_json({"judged": choice.chosen.name, **tables, "luck": significance})
         return
     _print_frictions(steps, obstacle)
     if profit:
         _print_profit(profit)
     if earned:
         _print_earnings(earned, folder if keep else None)
-    _print_luck(verdict, choice.chosen.name, profit.notes if profit else [])
+    _print_luck(significance, choice.chosen.name, profit.notes if profit else [])
 
 
 def _frictions(
@@ -199,14 +199,14 @@ def _print_profit(found: Attribution) -> None:
     say(*found.notes, "")
 
 
-def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> None:
-    from quorum.reports.luck.verdict import LIMITS, explained
+def _print_luck(significance: Significance, judged: str, already_printed: list[str]) -> None:
+    from quorum.reports.luck.significance import LIMITS, explained
 
-    emphasize(verdict.sentence)
+    emphasize(significance.sentence)
     say(f"Judged: {judged}")
-    print_caveats(caveat for caveat in verdict.caveats if caveat not in already_printed)
-    if verdict.figures:
-        print_table((), explained(verdict))
+    print_caveats(caveat for caveat in significance.caveats if caveat not in already_printed)
+    if significance.figures:
+        print_table((), explained(significance))
         say(LIMITS)
 
 

@@ -91,7 +91,7 @@ def replay(
     change.
 
     A sweep keeps no logs. Given the folder of a SWEEP and --row, the command replays that row as a full run, and checks
-    that it has the row's result. The verdict on luck does not count it as another attempt.
+    that it has the row's result. The significance test does not count it as another attempt.
 
     Example: quorum replay btc.yaml --from 2024-01-02 --set risk.order_pct=5
 
@@ -211,7 +211,7 @@ def audit(
     strategy runs again and must want the same positions.
 
     A LAKE is the permanent copy of a live log, in a folder or at s3://BUCKET/PREFIX. Auditing it needs no Kafka. The
-    output names the last journal entry for which the lake has all events.
+    output names the last journal record for which the lake has all events.
 
     The exit code is 1 at the first difference, or if a live book's journal lacks a fill or a command. It is also 1 if
     one of the book's files in a lake is damaged, or a topic ends over 15 minutes before the others. It is 4 if your
@@ -272,7 +272,7 @@ def _print_audit(run: str, audited: Audited) -> None:
     until = f" up to {audited.until}" if audited.until else ""
     say(
         f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"
-        f" entries, {equal}{until}{early}"
+        f" records, {equal}{until}{early}"
     )
     if audited.not_checked:
         say(f"not checked: {audited.not_checked}")

@@ -19,7 +19,7 @@ from quorum.storage.book.overrides import check_not_varied, parse_vary
 from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
-    from quorum.reports.luck.verdict import Verdict
+    from quorum.reports.luck.significance import Significance
     from quorum.reports.measures.sweep_outcomes import Outcome
 
 SHOWN = 10
@@ -111,9 +111,9 @@ def sweep(
     sweeper = Sweeper(data, settings, sources, partial(build_book, path=file))
     pool = pool_of(ray, None) if ray else local_pool(workers)
     with interruptible(f"nothing was written to {folder}"), closing(pool):
-        outcomes, verdict, is_interrupted = sweeper.run_into(folder, pool, _print_screened)
+        outcomes, significance, is_interrupted = sweeper.run_into(folder, pool, _print_screened)
 
-    _print(outcomes, verdict)
+    _print(outcomes, significance)
     say(newest_study(folder) / PAGE)
     tell_kept(folder, newest_study(folder), (*STUDY_FILES["sweep"], f"{UNFINISHED}/{BACKTESTS}"))
     if is_interrupted:
@@ -129,19 +129,19 @@ def _print_screened(outcomes: Sequence[Outcome]) -> None:
     say("")
 
 
-def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
-    """Print the verdict, the best settings, the settings without effect, and the failures."""
+def _print(outcomes: Sequence[Outcome], significance: Significance) -> None:
+    """Print the significance, the best settings, the settings without effect, and the failures."""
     from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
-    emphasize(verdict.sentence)
+    emphasize(significance.sentence)
     if best:
         _print_rows(best, f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else "")
     if not all(each.traded_to_the_end for each in best):
         say(HOW_RANKED)
     if not all(each.is_proved for each in best):
         say(HOW_PROVED)
-    print_caveats((*verdict.caveats, *sweep_caveats(outcomes)))
+    print_caveats((*significance.caveats, *sweep_caveats(outcomes)))
     say(*sorted({f"failed: {each.failure}" for each in outcomes if each.failure}))
 
 

@@ -213,7 +213,7 @@ def export(
         with new_run(out) as folder:
             done = write(event_log, book, folder)
     say(
-        f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
+        f"{out}: {done.journal_entries:,} journal records, {done.derived_events:,} derived events"
         f" ({done.duplicates:,} duplicates ignored), log_sha256 {done.log_sha256}"
     )
 

@@ -158,7 +158,7 @@ def trade(
     stop: Annotated[
         float | None, typer.Option(help="Stop-loss price. An entry needs it unless the book sets a stop of its own.")
     ] = None,
-    target: Annotated[float | None, typer.Option(help="Take-profit price.")] = None,
+    take_profit: Annotated[float | None, typer.Option(help="Take-profit price.")] = None,
     reason: Reason = "",
     operator: Operator = "",
     wait_s: Wait = 10.0,
@@ -175,11 +175,11 @@ def trade(
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """
     if side == "auto":
-        refuse_options(ctx, "`auto`", "max_quantity", "limit", "stop", "target")
+        refuse_options(ctx, "`auto`", "max_quantity", "limit", "stop", "take_profit")
         send(command_of("unlock", book, operator, instrument, reason=reason), wait_s)
         return
     quantity = None if max_quantity is None else Decimal(repr(max_quantity))
-    terms = {"max_quantity": quantity, "limit_price": limit, "stop_price": stop, "target_price": target}
+    terms = {"max_quantity": quantity, "limit_price": limit, "stop_price": stop, "take_profit_price": take_profit}
     send(command_of("trade", book, operator, instrument, target=side, reason=reason, **terms), wait_s)
 
 

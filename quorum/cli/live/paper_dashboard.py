@@ -55,7 +55,7 @@ class Terminal:
     """The terminal dashboard of a book, as a context manager. Only one thread may call `show`."""
 
     def __init__(self, seq: int = 0, on_status: Callable[[BookStatus], None] = lambda _: None) -> None:
-        """Print the events after journal entry `seq`. `on_status` gets each status before anything is printed."""
+        """Print the events after journal record `seq`. `on_status` gets each status before anything is printed."""
         self._console = Console(highlight=False)
         self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
         self._seq, self._on_status = seq, on_status

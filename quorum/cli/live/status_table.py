@@ -121,7 +121,7 @@ def _notes(overview: Overview, view: BookView, status: BookStatus) -> Iterator[T
         advice = f"apply a corrected file, then `quorum control resume {name}`"
         yield Text(f"{name}: its rule has failed, and may not close positions; {advice}", style="bold red")
     for breaker, trip in breakers.items():
-        effect, style = _EFFECTS[trip.action]
+        effect, style = _EFFECTS[trip.response]
         yield Text(f"{name} {effect}: {_breaker(breaker, trip.until)}", style=style)
     if waiting := len(view.waiting(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control pending {name}`)", style="yellow")

@@ -291,7 +291,7 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
             say(f"  {retimed:,} of them had no producer timestamp and got new ones")
     for each in (each for each in done if each.topic == JOURNAL):
         for book, seq in sorted(newest_position(kafka, each.partition).seqs.items()):
-            say(f"book {book} is restored up to journal entry {seq:,}, at {moment(each.ends_at)} UTC")
+            say(f"book {book} is restored up to journal record {seq:,}, at {moment(each.ends_at)} UTC")
 
 
 def _complete_fills(kafka: Kafka) -> bool:

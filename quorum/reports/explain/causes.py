@@ -12,7 +12,7 @@ from quorum.reports.explain.describe import describe
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.weights import PortfolioScaled
@@ -27,7 +27,7 @@ MAX_PRICES = 5
 _ON_PRICES = frozenset({"drawdown", "daily_loss", "rolling_loss", "flash_move", "fast_move", "spread", "data_gap"})
 """The breakers that measure prices."""
 _CAUSES = ("signals", "risk-decisions", "control", "targets", "fills")
-"""The topics of the events that a decision may name as its cause. Clock ticks are not kept."""
+"""The topics of the events that a decision may name as its cause. Clock events are not kept."""
 _TEXTS = ("news", "tweets")
 _REFERENCES = {
     "order": ("orders",),
@@ -54,7 +54,7 @@ _Decided = (
     | execution.OrderRequested
     | execution.CancelRequested
 )
-"""What a clock tick decides because of earlier inputs."""
+"""What a clock event decides because of earlier inputs."""
 _Verdict = verdicts.VerdictGiven | verdicts.VerdictFailed
 
 
@@ -180,7 +180,7 @@ def _behind_trade(timeline: Timeline, event: Event) -> Iterator[Event]:
 
 
 def _is_of_tick(timeline: Timeline, event: Event) -> bool:
-    """Return whether a decision names only the clock tick that has ended its moment."""
+    """Return whether a decision names only the clock event that has ended its moment."""
     is_at_tick = isinstance(event, _Decided) and timeline.moment_of(event.seq)[1] == event.seq
     return is_at_tick and timeline.get(event.cause, _CAUSES) is None
 
@@ -201,7 +201,7 @@ def _bears_on(change: Event, decision: Event) -> bool:
         case TargetsStated():
             return any(each.instrument == decision.key for each in change.targets)
         case decisions.BreakerTripped():
-            return is_related and change.action != "alert"
+            return is_related and change.response != "alert"
         case control.TradeRequested():
             return change.instrument == decision.key
     return is_related and isinstance(change, _CHANGES_ORDERS)
@@ -239,7 +239,7 @@ def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
     """Yield the fill behind a position, the request behind a cancel, or the rate behind a payment."""
     if isinstance(event, accounting.PositionChanged):
         yield timeline.get(event.cause, ("fills", "orders")) or event.cause
-    elif isinstance(event, ActionApplied):
+    elif isinstance(event, CorporateActionApplied):
         yield timeline.get(event.cause, ("actions",)) or event.cause
     elif isinstance(event, execution.OrderCanceled):
         requests = timeline.up_to(event.seq, MAX_SEARCHED, (execution.CancelRequested,))
@@ -294,4 +294,4 @@ _NAMED_BY: dict[type[Event], tuple[type[Event], ...]] = {
     decisions.TradeProposed: (decisions.TradeApproved, decisions.TradeRejected),
     decisions.ConfirmationRequested: (control.TradeConfirmed, control.TradeDeclined),
 }
-"""The types of events in later journal entries that may name an event of each type."""
+"""The types of events in later journal records that may name an event of each type."""

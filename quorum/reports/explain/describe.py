@@ -32,7 +32,7 @@ from quorum.schemas.events import (
     trades,
     verdicts,
 )
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
@@ -148,7 +148,7 @@ def _confirmation(e: decisions.ConfirmationRequested) -> str:
 def _breaker(e: decisions.BreakerTripped) -> str:
     awaited = "the strategy answers" if e.rule == "silent_strategy" else "an operator resumes the book"
     until = f"{moment(e.until)} UTC" if e.until else awaited
-    effect = EFFECTS[e.action] + ("; it stays open" if e.action == "alert" else "")
+    effect = EFFECTS[e.response] + ("; it stays open" if e.response == "alert" else "")
     return _with(f"The {_words(e.rule)} breaker tripped{measured(e)} and {effect} until {until}", e.reason)
 
 
@@ -227,7 +227,7 @@ def _scaled(e: PortfolioScaled) -> str:
     )
 
 
-def _action_taken(e: ActionTaken) -> str:
+def _action_taken(e: CorporateActionTaken) -> str:
     happened = {
         "dividend": f"paid a dividend of {e.per_share:g} per share",
         "split": f"split each share into {e.per_share:g}",
@@ -238,7 +238,7 @@ def _action_taken(e: ActionTaken) -> str:
     return f"{e.key} {happened[e.action]}"
 
 
-def _action_applied(e: ActionApplied) -> str:
+def _action_applied(e: CorporateActionApplied) -> str:
     if e.action == "dividend":
         return f"A dividend on {e.held:f} {e.key} changed the cash by {signed(e.cash)}"
     return f"A {e.action} turned {e.held:f} {e.key} into {e.quantity:f} and {signed(e.cash)} in cash"
@@ -313,8 +313,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderFilled: _fill,
     SeriesPublished: lambda e: f"The series {e.name} of {e.key} was {e.reading:g}",
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
-    ActionTaken: _action_taken,
-    ActionApplied: _action_applied,
+    CorporateActionTaken: _action_taken,
+    CorporateActionApplied: _action_applied,
     execution.FundingPaid: lambda e: (
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))}"
         f" of {e.reason or 'funding'} on {e.currency or e.key}"

@@ -24,7 +24,7 @@ from quorum.schemas.events.decisions import (
     TradeProposed,
     Vote,
 )
-from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by, role_name
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import (
@@ -152,10 +152,10 @@ class Reason(msgspec.Struct, frozen=True, gc=False):
         if order.exit_kind:
             return f"{order.purpose}{f' at {order.trigger_price:f}' if order.trigger_price else ''}: {reason}"
         if order.trigger_price is not None and order.role != "entry":
-            return f"{order.role} at {order.trigger_price:f}, placed with the entry: {reason}"
+            return f"{role_name(order.role)} at {order.trigger_price:f}, placed with the entry: {reason}"
         if order.counts_from_fill:
             distance = f"{order.trigger_pct:f} %" if order.trigger_pct else f"{order.trigger_distance:f}"
-            return f"{order.role} {distance} from the entry, placed with it: {reason}"
+            return f"{role_name(order.role)} {distance} from the entry, placed with it: {reason}"
         return reason
 
     def why_and_who(self) -> str:

@@ -37,7 +37,7 @@ FACTS = {
     "closed bars": "{value} of the {limit} bars that it needs have closed",
     "move per bar": "it moves {value} per bar, and must move at least {limit}",
     "stop_price": "the stop is {limit}, the price is {value}",
-    "target_price": "the target is {limit}, the price is {value}",
+    "take_profit_price": "the take-profit is {limit}, the price is {value}",
     "stop_distance": "it is {value} below a price of {limit}",
     "hours": "it {value}",
     "restricted": "",

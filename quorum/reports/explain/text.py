@@ -98,14 +98,14 @@ def _question_lines(evidence: Evidence) -> Iterator[str]:
 def _target_lines(stated: TargetsStated, instrument: str) -> list[str]:
     """Return what the strategy saw and wanted. After a roll or with routing, its target names another instrument."""
     own = [each for each in stated.targets if each.instrument == instrument] or stated.targets
-    entry = f" (journal entry {stated.saw:,})" if stated.saw else ""
+    entry = f" (journal record {stated.saw:,})" if stated.saw else ""
     saw = f"after the prices up to {moment(stated.bar_end or stated.occurred_at)} UTC{entry}"
     return [saw, *(describe_target(each, stated.unit) for each in own)]
 
 
 def why_not_lines(found: WhyNot) -> Iterator[str]:
     """Yield the lines that explain why a book did not trade: what blocked it at that time, then earlier near misses."""
-    yield f"At {moment(found.at)} UTC (journal entry {found.seq:,}):"
+    yield f"At {moment(found.at)} UTC (journal record {found.seq:,}):"
     for instrument, obstacles in found.instruments.items():
         yield f"  {instrument}"
         for each in obstacles:
@@ -140,7 +140,7 @@ def _answer_lines(verdict: Answer) -> list[str]:
     head += ", in the second round" * verdict.is_second_round
     if not isinstance(verdict, VerdictGiven):
         return [head, f"failed: {verdict.reason}", *_lines(verdict.detail)]
-    levels = (("size", verdict.size_hint), ("stop", verdict.stop_price), ("target", verdict.target_price))
+    levels = (("size", verdict.size_hint), ("stop", verdict.stop_price), ("take-profit", verdict.target_price))
     details = [f"{name} {value:g}" for name, value in levels if value is not None]
     if verdict.horizon_ms is not None:
         details.append(f"horizon {verdict.horizon_ms / 60_000:g} min")

@@ -70,7 +70,7 @@ class WhyNot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: bool = False, only: str = "") -> WhyNot:
-    """Return what kept a book from opening a position after the journal entry `seq`, and the trades that it missed.
+    """Return what kept a book from opening a position after the journal record `seq`, and the trades that it missed.
 
     Rejected entries and failed votes are listed from `since`, in ns, by default for a day or `RECENT_BARS` bars,
     whichever is longer. `each` lists them all, and not just the nearest miss for each reason. `only` limits the
@@ -143,7 +143,7 @@ def _of_instrument(book: Book, state: BookState, instrument: Instrument) -> Iter
         opens = moment(calendar.next_open(state.at))
         yield Obstacle("risk", f"The venue is closed until {opens} UTC.", setting="risk.hours")
     for breaker in state.breakers:
-        if breaker.key in (state.book, instrument.id) and breaker.action != "alert":
+        if breaker.key in (state.book, instrument.id) and breaker.response != "alert":
             yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, setting_of(breaker.rule) or "breakers")
 
 
@@ -357,7 +357,7 @@ NEEDS = {
     "not in the universe": "a member of the universe",
     "not the current contract": "the current contract",
     "the price has passed the stop": "a price that had not reached the stop",
-    "the price has passed the target": "a price that had not reached the target",
+    "the price has passed the take-profit": "a price that had not reached the target",
     "declined": "a person's consent",
     "not confirmed in time": "a person's consent within `risk.confirm_within_s`",
     "restricted": "an instrument that is not on the restricted list",
@@ -411,7 +411,7 @@ class Miss(msgspec.Struct, frozen=True):
 
 
 def misses(timeline: Timeline, first: int, last: int, *, each: bool = False) -> list[Miss]:
-    """Return the refused entries and failed votes between two journal entries, both included.
+    """Return the refused entries and failed votes between two journal records, both included.
 
     Of several with the same reason, only the one closest to passing is returned, unless `each` is set.
     """

@@ -247,7 +247,7 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
         )
     if watch.missed:
         yield (
-            f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}"
+            f"Entries canceled for free because the price had passed their stop or take-profit: {watch.missed:,}"
             f"{_first(*watch.first['missed'])}. A market entry then waits for a new signal. An engine or a venue that"
             " fills it and closes it at once has one more trade, with its costs and any loss."
         )
@@ -307,7 +307,7 @@ def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
         yield (
             f"The series {name!r} just missed a rebalance, first that of {formats.moment(at)} UTC: its value became"
             " known after the close, so the older one was traded. If it is out by the close, give it that `known_at`,"
-            " or pass it to quorum.replay as `weights`."
+            " or pass it to quorum.backtest as `weights`."
         )
 
 

@@ -17,7 +17,7 @@ from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 
 ROUNDING = 1e-10
 """A return that is this close to that of cash differs only because interest is rounded."""
@@ -69,7 +69,7 @@ def exchange_rates(times: Ints, prices: Mapping[str, tuple[Ints, Floats]], book:
 
 
 def total_return(
-    prices: Mapping[str, tuple[Ints, Floats]], actions: Mapping[str, Sequence[ActionApplied]]
+    prices: Mapping[str, tuple[Ints, Floats]], actions: Mapping[str, Sequence[CorporateActionApplied]]
 ) -> dict[str, tuple[Ints, Floats]]:
     """Return each instrument's total-return price: the value over time of one share bought at the start.
 

@@ -22,7 +22,7 @@ from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.storage.rundir import Prices
 from quorum.storage.spool import Column, Scratch
@@ -41,7 +41,7 @@ class Marks(NamedTuple):
 
 
 _AMOUNTS = attrgetter(*Marks._fields[1:])
-Actions = Mapping[str, Sequence[ActionApplied]]
+Actions = Mapping[str, Sequence[CorporateActionApplied]]
 
 
 class Priced(NamedTuple):

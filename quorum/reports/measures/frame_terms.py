@@ -1,4 +1,4 @@
-"""Rewords a run's caveats and notes for someone who has passed frames to `quorum.replay`, and imported nothing."""
+"""Rewords a run's caveats and notes for someone who has passed frames to `quorum.backtest`, and imported nothing."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ class Surprises:
     def approve(self, entry: TradeApproved) -> None:
         """Record an approved entry's stop and take-profit distances."""
         price = float(entry.price)
-        for name, distance in ("stop", entry.stop_distance), ("take-profit", entry.target_distance):
+        for name, distance in ("stop", entry.stop_distance), ("take-profit", entry.take_profit_distance):
             if distance:
                 self._widest_pct[name] = max(self._widest_pct.get(name, 0.0), 100 * float(distance) / price)
         if entry.stop_price:

@@ -217,7 +217,7 @@ class SettingsWatch:
         self._met.update(clamp.limit for clamp in event.clamps)
         if not event.reduce_only:
             self._stops.add(_level(event.stop_pct, event.stop_price))
-            self._take_profits.add(_level(event.target_pct, event.target_price))
+            self._take_profits.add(_level(event.take_profit_pct, event.take_profit_price))
 
     def on_order_filled(self, event: OrderFilled) -> None:
         self._maker_fills += event.liquidity == "maker"
@@ -245,7 +245,7 @@ class SettingsWatch:
         """Return the settings of stops and take-profits that no entry got, because it had another."""
         levels = {
             "strategy.stop_atr": ("stop", self._stops, "other"),
-            "strategy.target_atr": ("take-profit", self._take_profits, "other"),
+            "strategy.take_profit_atr": ("take-profit", self._take_profits, "other"),
             "exits.stop_pct": ("stop", self._stops, book.exits.stop_pct),
             "exits.take_profit_pct": ("take-profit", self._take_profits, book.exits.take_profit_pct),
         }

@@ -28,7 +28,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
 from quorum.schemas.events.execution import (
     EXTERNAL,
@@ -43,7 +43,7 @@ from quorum.storage.log import DECISION_INPUTS, JOURNAL
 from quorum.storage.rundir import RunDir
 
 TOPICS = JOURNAL, *DECISION_INPUTS, "alerts", "orders", "portfolio", "risk-decisions", "proposals", "signals"
-"""The order among the events of one journal entry."""
+"""The order among the events of one journal record."""
 RECENT = 256
 """Least number of the latest events of a topic, and of round trips, that stay in memory."""
 _SEQ = attrgetter("seq")
@@ -68,7 +68,7 @@ class Tally:
         self._known_as = {kind: self._known[topic] for topic, kinds in LINKS.items() for kind in kinds}
         self._booked: dict[str, Any] = {}
         """Bookings and corporate actions whose position has not come yet."""
-        self._known_as |= dict.fromkeys((*get_args(Booking), ActionApplied), self._booked)
+        self._known_as |= dict.fromkeys((*get_args(Booking), CorporateActionApplied), self._booked)
         self._working: set[str] = set()
         self._signals: dict[str, ConsensusReached] = {}
         """The last one of each instrument."""
@@ -106,7 +106,7 @@ class Tally:
     def on_order_ended(self, event: OrderRejected | OrderCanceled | OrderExpired) -> None:
         self._working.discard(event.order)
 
-    def on_action_applied(self, event: ActionApplied) -> None:
+    def on_corporate_action_applied(self, event: CorporateActionApplied) -> None:
         self.trading.actions[event.key].append(event)
 
     def on_position_changed(self, event: PositionChanged) -> None:

@@ -29,7 +29,7 @@ from quorum.reports.measures.slippage import Slippage
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import PARTIAL_EXITS, Booking, FundingPaid, OrderFilled, OrderRequested
 from quorum.storage.rundir import Prices
 from quorum.storage.spool import Column, Spool
@@ -99,7 +99,7 @@ class Bookings(Spool[Booked]):
         self._home, self._count = Rates(book).home, 0
         self._cash, self._reached = {self._home: book.cash}, defaultdict[str, int](int)
 
-    def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> Booked:
+    def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: Reason) -> Booked:
         """Add the log's next fill, payment, adjustment or corporate action, and return its record.
 
         `position` is the position after it, and `reason` has the decisions that led to its order.
@@ -122,7 +122,7 @@ class Bookings(Spool[Booked]):
             booked.reasoning = reason.why_and_who()
             if reason.votes:
                 booked.verdict_ids = " ".join(vote.verdict for vote, _ in reason.votes if vote.verdict)
-        elif isinstance(event, ActionApplied):
+        elif isinstance(event, CorporateActionApplied):
             booked.price, booked.is_priced = event.price, True
             booked.bought = event.quantity - in_new_shares(event.held, event)
             booked.reasoning = DELISTED if event.action == "delisting" else "a split paid cash in lieu of a fraction"
@@ -212,7 +212,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
         last = () if self.why_closed is None or self.why_closed in self.why_reduced else (self.why_closed,)
         return DELISTED if self.is_delisted else ", then ".join(self.why_reduced + last)
 
-    def follow(self, action: ActionApplied, multiplier: Decimal) -> None:
+    def follow(self, action: CorporateActionApplied, multiplier: Decimal) -> None:
         """Adjust the round trip for a split. Cash paid for shares at a split or a delisting counts as an exit."""
         self.shares = in_new_shares(self.shares, action)
         for counted in (self, self.entries, self.exits):
@@ -319,11 +319,11 @@ class Trading:
         """What all fills gained against the prices they aimed at."""
         self._intended: dict[str, Decimal] = {}
         """The price that the first fill of each order aimed at."""
-        self.actions: dict[str, list[ActionApplied]] = defaultdict(list)
+        self.actions: dict[str, list[CorporateActionApplied]] = defaultdict(list)
         self._cash = {self._rates.home: book.cash}
         """At the start."""
         self._entered: dict[str, tuple[Decimal, int, int]] = {}
-        """Price, journal entry and time of the first fill of each entry."""
+        """Price, journal record and time of the first fill of each entry."""
         self._open: dict[str, RoundTrip] = {}
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
 
@@ -376,7 +376,7 @@ class Trading:
                 money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[home]
                 yield Fill(booked, (money + worth).quantize(EQUITY_STEP))
 
-    def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
+    def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: Reason) -> None:
         """Add a fill, payment, adjustment or corporate action to the round trips and the totals.
 
         `position` is the position after it, and `reason` has the decisions that led to its order.
@@ -393,7 +393,7 @@ class Trading:
             self.currency_gains += then - now
         self._add_to_trip(event, position, reason)
 
-    def _add_to_trip(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
+    def _add_to_trip(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: Reason) -> None:
         """The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
@@ -407,7 +407,7 @@ class Trading:
                 trip.funding -= position.realised_pnl
         elif trip:
             trip.gross += position.realised_pnl
-            if type(event) is ActionApplied:
+            if type(event) is CorporateActionApplied:
                 trip.follow(event, self.multiplier[name])
         if has_ended:
             ended = self._open.pop(name)
@@ -475,7 +475,10 @@ class Trading:
         return intended
 
     def _trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
-        """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
+        """Return the trigger of a stop or take-profit at its fill.
+
+        A distance counts from the first fill of its entry.
+        """
         if order.trigger_price is None and not order.counts_from_fill:
             return None
         for split in self._splits(order.seq, fill):
@@ -487,10 +490,10 @@ class Trading:
         return level_of(order, start, self._instruments[order.instrument].at(at).tick_size)
 
     def _carried(self, price: Decimal, since: int, fill: OrderFilled) -> Decimal:
-        """Return a price from the journal entry `since`, per share of a later fill."""
+        """Return a price from the journal record `since`, per share of a later fill."""
         return reduce(per_new_share, self._splits(since, fill), price) if fill.key in self.actions else price
 
-    def _splits(self, since: int, fill: OrderFilled) -> list[ActionApplied]:
+    def _splits(self, since: int, fill: OrderFilled) -> list[CorporateActionApplied]:
         return [e for e in self.actions.get(fill.key, ()) if e.action == "split" and since < e.seq < fill.seq]
 
     def point_value(self, position: PositionChanged) -> Decimal:

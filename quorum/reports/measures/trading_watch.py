@@ -28,8 +28,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import (
     HALTING,
     BreakerReset,
@@ -121,8 +121,8 @@ class Holdings:
     def approve(self, trade: TradeApproved) -> None:
         """Record when a trade was approved and, for an exit without a limit price, that the exit is under way."""
         self.approved_at.append(trade.observed_at)
-        prices = (trade.stop_price, trade.target_price, trade.limit_price, trade.trigger_price)
-        self.has_levels |= any((*prices, trade.stop_distance, trade.target_distance))
+        prices = (trade.stop_price, trade.take_profit_price, trade.limit_price, trade.trigger_price)
+        self.has_levels |= any((*prices, trade.stop_distance, trade.take_profit_distance))
         if not trade.reduce_only:
             self._size_after_entry = (trade.adds_to or 0) + trade.quantity
         if trade.reduce_only and self._size and not trade.limit_price:
@@ -188,7 +188,7 @@ class TradingWatch:
         self.unfinished = 0
         """Number of entries that had filled only in part when the book canceled them."""
         self.missed = self.crowded_out = 0
-        """Numbers of entries that were canceled beyond their stop or target, and that the exposure limit cut."""
+        """Numbers of entries that were canceled beyond their stop or take-profit, and that the exposure limit cut."""
         self.capped = Counter[str]()
         """Entries that any other limit cut, by limit."""
         self.not_shorted = 0
@@ -214,7 +214,7 @@ class TradingWatch:
         self._has_waited, self._cut_by = False, set[str]()
         """What has been counted for the present rebalance."""
         self.holdings: dict[str, Holdings] = defaultdict(partial(Holdings, Scratch()))
-        self.actions: dict[str, list[ActionApplied]] = {}
+        self.actions: dict[str, list[CorporateActionApplied]] = {}
         """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
         """The entry that filled last, by instrument."""
@@ -263,7 +263,7 @@ class TradingWatch:
                 self._filling[event.instrument] = event.order
         self._projection.on_position_changed(event)
 
-    def on_action_applied(self, event: ActionApplied) -> None:
+    def on_corporate_action_applied(self, event: CorporateActionApplied) -> None:
         self.actions.setdefault(event.key, []).append(event)
 
     def on_order_expired(self, event: OrderExpired) -> None:
@@ -343,7 +343,7 @@ class TradingWatch:
         """Yield the halts that forbid new risk until an operator lifts them."""
         for trip in self._projection.breakers.values():
             is_for_book = trip.rule not in BREAKERS or BREAKERS[trip.rule].scope == "book"
-            if not trip.until and trip.action in HALTING and is_for_book:
+            if not trip.until and trip.response in HALTING and is_for_book:
                 yield _Halt(trip.observed_at, self._why_tripped(trip))
         for command in self._projection.halts.values():
             by = f"{command.operator} ({command.reason})" if command.reason else command.operator

@@ -26,7 +26,7 @@ from quorum.reports.measures.trading_watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.currencies import money_of
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 
 Noted = Mapping[str, Mapping[str, list[int]]]
 """What imports have noted, by instrument; see `Report.unmodeled`."""
@@ -69,7 +69,7 @@ class _Market(NamedTuple):
     end: int
     most_at: Ints
     """Times of the instrument with the most prices."""
-    actions: Sequence[ActionApplied]
+    actions: Sequence[CorporateActionApplied]
 
     @property
     def bar_ns(self) -> int:

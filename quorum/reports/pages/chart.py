@@ -21,8 +21,8 @@ from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusReached
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.rundir import Prices
@@ -59,7 +59,7 @@ class Box(msgspec.Struct, frozen=True):
     """
 
     kind: str
-    """`stop`, `target` or `limit`; `bullish`, `bearish` or `neutral`; or `closed`."""
+    """`stop`, `take_profit` or `limit`; `bullish`, `bearish` or `neutral`; or `closed`."""
     name: str
     """Id of the order, or name of the indicator."""
     start_s: int
@@ -150,7 +150,7 @@ def markers_of(events: Iterable[Event], timeframe: Timeframe, view: tuple[float,
         time_s, kind, order = timeframe.candle_of(event.observed_at), type(event).__name__, ""
         if isinstance(event, OrderFilled):
             kind, order = event.side, event.order
-        elif isinstance(event, ActionApplied | ConsensusReached):
+        elif isinstance(event, CorporateActionApplied | ConsensusReached):
             kind = event.action
         if marker := markers.get((time_s, kind)):
             marker.count += 1
@@ -161,7 +161,7 @@ def markers_of(events: Iterable[Event], timeframe: Timeframe, view: tuple[float,
 
 
 def _sentence(event: Event) -> str:
-    if not isinstance(event, ActionApplied) or event.action == "delisting":
+    if not isinstance(event, CorporateActionApplied) or event.action == "delisting":
         return describe(event)
     split, paid = f"{event.new_shares} for {event.old_shares}", f"{100 * (1 - event.factor):.2f} % of the price"
     own = f" {describe(event)}." if event.held else ""
@@ -212,11 +212,15 @@ class Holdings:
     """A portfolio's weights over time, as fractions of equity, for its chart."""
 
     def __init__(
-        self, book: Book, events: Iterable[PositionChanged | Change | ActionApplied], prices: Prices, marks: Curve
+        self,
+        book: Book,
+        events: Iterable[PositionChanged | Change | CorporateActionApplied],
+        prices: Prices,
+        marks: Curve,
     ) -> None:
         changes, actions = defaultdict[str, dict[int, float]](lambda: {0: 0.0}), defaultdict(list)
         for event in events:
-            if isinstance(event, ActionApplied):
+            if isinstance(event, CorporateActionApplied):
                 actions[event.key].append(event)
             elif event.quantity is not None:
                 changes[event.instrument][event.observed_at] = float(event.quantity)
@@ -247,7 +251,11 @@ class Holdings:
 
 
 def _values(
-    book: Book, changes: dict[str, dict[int, float]], actions: dict[str, list[ActionApplied]], prices: Prices, at: Ints
+    book: Book,
+    changes: dict[str, dict[int, float]],
+    actions: dict[str, list[CorporateActionApplied]],
+    prices: Prices,
+    at: Ints,
 ) -> Iterator[tuple[str, Floats]]:
     """Yield what each position was worth at these times, in the book's currency. A split may precede its price."""
     rates = Rates(book)
@@ -284,7 +292,10 @@ def sampled_equity(prices: Prices, marks: Curve, held: Curve, most: int) -> tupl
 
 
 def sampled_charts(
-    names: Sequence[str], sampler: CandleSampler, actions: Mapping[str, list[ActionApplied]], span: tuple[int, int]
+    names: Sequence[str],
+    sampler: CandleSampler,
+    actions: Mapping[str, list[CorporateActionApplied]],
+    span: tuple[int, int],
 ) -> list[Chart]:
     """Return a chart of each of a book's instruments over a whole run, with only its candles and corporate actions."""
     interval_s = interval_for(span[1] - span[0], sampler.most, sampler.interval_s)

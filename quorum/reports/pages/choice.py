@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.market.frame import Floats, Ints
-from quorum.reports.luck.verdict import Verdict, judge
+from quorum.reports.luck.significance import Significance, judge
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
@@ -32,7 +32,7 @@ from quorum.storage.trial_log import Trial, count_trials
 
 RETURNS, CHOSEN = "daily_returns.parquet", "chosen.json"
 MAX_TRIALS = 10**12
-NO_RESULT = Verdict(finding="unknown", sentence="No run has a result to judge.", days=0, trials=0)
+NO_RESULT = Significance(finding="unknown", sentence="No run has a result to judge.", days=0, trials=0)
 
 
 class Chosen(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,19 +61,19 @@ class Choice(NamedTuple):
     cash: Floats
     """What cash earned, in the shape of `returns`."""
 
-    def verdict(self, other_trials: int = 0) -> Verdict:
+    def significance(self, other_trials: int = 0) -> Significance:
         """Test the chosen run for luck, allowing for all logged backtests and `other_trials` more."""
         if not 0 <= other_trials <= MAX_TRIALS:
             raise QuorumError(f"there cannot be {other_trials:,} other trials; use 0 to {MAX_TRIALS:,}")
         return self.judged(max(count_trials(self.chosen.trials), self.chosen.trials_then) + other_trials)
 
-    def judged(self, trials: int) -> Verdict:
+    def judged(self, trials: int) -> Significance:
         """Test the chosen run for luck, allowing for this many backtests in all."""
         chosen = self.chosen
         column = self.rows.index(chosen.row)
         yearly = returns_per_year(self.days, chosen.periods_per_year)
-        verdict = judge(self.returns, column, trials, yearly, self.market, cash=self.cash, trades=chosen.trades)
-        return msgspec.structs.replace(verdict, caveats=chosen.caveats)
+        significance = judge(self.returns, column, trials, yearly, self.market, cash=self.cash, trades=chosen.trades)
+        return msgspec.structs.replace(significance, caveats=chosen.caveats)
 
 
 def write_choice(choice: Choice | None, folder: Path) -> None:

@@ -47,7 +47,7 @@ def finish(
     run's.
 
     Without `candles`, the report's chart has no prices. With `is_trial`, the summary records how many backtests the
-    user has made on this data, for the verdict on luck.
+    user has made on this data, for the significance test.
     """
     with localcontext(CONTEXT):
         results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices, tally)

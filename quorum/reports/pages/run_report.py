@@ -44,7 +44,7 @@ from quorum.reports.pages.tear_sheet import Measured, tear_sheet_of
 from quorum.reports.pages.weights import Rebalances, weights_section
 from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -71,7 +71,9 @@ def write_report(
     run, book, summary, marks = results.run, results.book, results.summary, results.marks
     context, actions = _context(results, rebalances, attribution), results.trading.actions
     measured = Measured(book, summary, results.prices, marks.times, marks.equity, results.held)
-    sheet = tear_sheet_of(measured, chain[Change | ActionApplied](results.bookings.read(Change), *actions.values()))
+    sheet = tear_sheet_of(
+        measured, chain[Change | CorporateActionApplied](results.bookings.read(Change), *actions.values())
+    )
     charts = sampled_charts(summary.instruments, candles, actions, (marks.times.item(0), marks.times.item(-1)))
     halts = defaultdict[str, list[Event]](list)
     for event in run.events("risk-decisions", BreakerTripped) if summary.risk.breakers else ():

@@ -1,4 +1,4 @@
-"""The page of a sweep or an experiment: the verdict, the charts, and the ranking."""
+"""The page of a sweep or an experiment: the significance, the charts, and the ranking."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorum.display.formats import NOTHING, measured, number, percent
-from quorum.reports.luck.verdict import LIMITS, Verdict, explained
+from quorum.reports.luck.significance import LIMITS, Significance, explained
 from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, Outcome, ranked, sweep_caveats
 from quorum.reports.pages.figures import Chart
 from quorum.reports.pages.run_report import write_page
@@ -45,7 +45,7 @@ class Page(NamedTuple):
     caveats: Sequence[str]
     charts: Sequence[Chart]
     chart_caption: str
-    verdict: Verdict | None
+    significance: Significance | None
     tables: Sequence[Table]
     """The ranking is the last one."""
     failures: Mapping[str, int]
@@ -53,7 +53,7 @@ class Page(NamedTuple):
 
     def write(self, path: Path) -> None:
         """Write the page as one offline HTML file."""
-        luck = list(explained(self.verdict)) if self.verdict else []
+        luck = list(explained(self.significance)) if self.significance else []
         write_page("sweep", path, self.charts, {"page": self, "luck": luck, "limits": LIMITS})
 
 
@@ -70,7 +70,7 @@ def ranking_table(
     return Table(title, caption, [cells | {"Proved": proved[is_proved]} for cells, is_proved in rows])
 
 
-def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:
+def write_sweep_page(book: Book, outcomes: Sequence[Outcome], significance: Significance, path: Path) -> None:
     """Write the page of a sweep. Failed settings are counted and left out."""
     done = ranked(outcomes)
     shown = done[:MAX_ROWS]
@@ -81,12 +81,12 @@ def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, 
     page = Page(
         title=f"{len(outcomes)} settings" + f", {stopped} of which did not trade to the end" * bool(stopped),
         facts=["Quorum sweep", f"book {book.name}"],
-        conclusions=[verdict.sentence],
-        caveats=[*verdict.caveats, *sweep_caveats(outcomes)],
+        conclusions=[significance.sentence],
+        caveats=[*significance.caveats, *sweep_caveats(outcomes)],
         charts=sweep_charts([each for each in outcomes if not each.failure]) if done else [],
         chart_caption=f"{STOPPED} The run stopped trading early, or never traded; the table says which."
         * bool(stopped),
-        verdict=verdict,
+        significance=significance,
         tables=[ranking_table("Ranking", HOW_RANKED, rows, len(done), "sweep.csv")] if done else [],
         failures={why: reasons.count(why) for why in dict.fromkeys(reasons)},
     )

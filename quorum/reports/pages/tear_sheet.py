@@ -1,4 +1,4 @@
-"""The result of a run as its reader sees it: figures, costs, the verdict on luck, caveats and assumptions.
+"""The result of a run as its reader sees it: figures, costs, the significance test, caveats and assumptions.
 
 The terminal, `report.html` and the web UI all show what `result_of` returns, and add nothing of their own. None of it
 needs the run's market data, so the web UI can show it before it has read the log.
@@ -15,7 +15,7 @@ import msgspec
 
 from quorum.display.formats import measured, moment, number, parse_iso, percent, span
 from quorum.market.frame import Floats, Ints
-from quorum.reports.luck.verdict import Finding
+from quorum.reports.luck.significance import Finding
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
@@ -30,7 +30,7 @@ from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.storage.rundir import Prices, RunDir
 
 CURVE_POINTS = 2_000
@@ -71,7 +71,7 @@ class Cost(msgspec.Struct, frozen=True):
 
 
 class Luck(msgspec.Struct, frozen=True):
-    """The verdict on luck, allowing for the backtests on the same data that were made up to this one."""
+    """The significance test, allowing for the backtests on the same data that were made up to this one."""
 
     finding: Finding
     sentence: str
@@ -146,13 +146,13 @@ class Measured(NamedTuple):
 def read_tear_sheet(folder: Path) -> TearSheet:
     """Return the tear sheet of the run in a folder. Raises ArchiveError if it has not completed, or is damaged."""
     (_, book, summary), run = Finished.read(folder), RunDir(folder)
-    changes = chain[PositionChanged | ActionApplied](
-        run.events("portfolio", PositionChanged), run.events("orders", ActionApplied)
+    changes = chain[PositionChanged | CorporateActionApplied](
+        run.events("portfolio", PositionChanged), run.events("orders", CorporateActionApplied)
     )
     return tear_sheet_of(Measured.read(run, book, summary), changes)
 
 
-def tear_sheet_of(run: Measured, changes: Iterable[PositionChanged | Change | ActionApplied]) -> TearSheet:
+def tear_sheet_of(run: Measured, changes: Iterable[PositionChanged | Change | CorporateActionApplied]) -> TearSheet:
     """Return a run's result with its charts. The `changes` of its positions are read only for a portfolio."""
     book, summary, marks = run.book, run.summary, (run.times, run.equity)
     interval_s, equity = sampled_equity(run.prices, marks, (run.times, run.held), CURVE_POINTS)
@@ -271,8 +271,10 @@ def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
 def _luck(run: Measured) -> Luck:
     trials, days = run.summary.timing.get("trials"), TradingDays.of(run.book, run.prices)
     choice = choice_of_run(run.book, run.summary, days, run.times, run.equity, run.held)
-    verdict = choice.judged(min(trials, MAX_TRIALS) if isinstance(trials, int) else 1)  # a live session is one trial
-    return Luck(verdict.finding, verdict.sentence, LATER_TRIALS * (verdict.finding in ("skill", "luck")))
+    significance = choice.judged(
+        min(trials, MAX_TRIALS) if isinstance(trials, int) else 1
+    )  # a live session is one trial
+    return Luck(significance.finding, significance.sentence, LATER_TRIALS * (significance.finding in ("skill", "luck")))
 
 
 def remarks_of(summary: Summary | Unlogged) -> Remarks:

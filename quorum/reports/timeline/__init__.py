@@ -1,1 +1,1 @@
-"""The log of one book in memory, with its prices and its state after any journal entry."""
+"""The log of one book in memory, with its prices and its state after any journal record."""

@@ -126,7 +126,7 @@ class Prices:
         return frame.event(0, book, seq.item())
 
     def after(self, seq: int) -> tuple[Ints, Floats]:
-        """Return the integer and the float columns of the market events after the journal entry `seq`."""
+        """Return the integer and the float columns of the market events after the journal record `seq`."""
         rows = slice(self.row_at(seq) + 1, self._count)
         return self._ints[:, rows], self._floats[:PRICE, rows]
 
@@ -219,7 +219,7 @@ class Market(dict[str, Prices]):
         return frame, int(seqs.max(initial=seq))
 
     def price(self, instrument: str, seq: int) -> float | None:
-        """Return an instrument's price after a journal entry."""
+        """Return an instrument's price after a journal record."""
         row = self[instrument].row_at(seq) if instrument in self else -1
         return None if row < 0 else self[instrument].prices.item(row)
 
@@ -237,7 +237,7 @@ class Market(dict[str, Prices]):
         return self._times[bisect_right(self._seqs, seq, 1) - 1]
 
     def lasting(self, after: int, until: int, began_at: int, ends_at: int) -> Lasting | None:
-        """Return the points between the journal entries `after` and `until` at which equity can be measured, or None.
+        """Return the points between the journal records `after` and `until` at which equity can be measured, or None.
 
         A point is the last market event of its timestamp. The prices at `after` are in force from the time `began_at`,
         and those at `until` up to `ends_at`.

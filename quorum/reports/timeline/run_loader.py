@@ -87,7 +87,7 @@ def read_timeline(folder: Path) -> Timeline:
 
 
 def add_events(timeline: Timeline, events: list[Event]) -> None:
-    """Add events of any type. Journal entries must be in order, and later than those added before."""
+    """Add events of any type. Journal records must be in order, and later than those added before."""
     timeline.add(event for event in events if type(event) not in MARKET_EVENTS)
     if market := [event for event in events if type(event) in MARKET_EVENTS]:
         instruments = tuple(dict.fromkeys(event.key for event in market))

@@ -90,18 +90,18 @@ def _thinned(curve: Curve) -> Curve:
 
 
 class Timeline:
-    """One book's log, indexed for looking up its events and its state at any journal entry. Not thread-safe."""
+    """One book's log, indexed for looking up its events and its state at any journal record. Not thread-safe."""
 
     def __init__(self, book: Book, shelf: Shelf | None = None) -> None:
         """Start empty, with the book's first settings. `forget_before` moves old decisions to the shelf."""
         self.book = self._first_book = book
         """The newest settings."""
         self.events: list[Event] = []
-        """All events except market data, clock ticks and those on the shelf."""
+        """All events except market data, clock events and those on the shelf."""
         self.market = Market()
         self.first_seq = 1
         self.last_seq = 0
-        """Last journal entry that the desk has processed. Whoever fills the timeline sets it."""
+        """Last journal record that the desk has processed. Whoever fills the timeline sets it."""
         self.warm_at = 0
         """When the book had, or will have, the bars that its rule needs, in ns; 0 if unknown."""
         self.locked: tuple[str, ...] = ()
@@ -133,7 +133,7 @@ class Timeline:
         """A page asks for one moment in several requests."""
 
     def add(self, events: Iterable[Event]) -> None:
-        """Add events other than market data. Clock ticks must come in order."""
+        """Add events other than market data. Clock events must come in order."""
         for event in sorted(events, key=log_order):
             if type(event) is ClockTicked:
                 self._clock_seqs.append(event.seq)
@@ -172,7 +172,7 @@ class Timeline:
             self._heads.pop()
 
     def forget_before(self, seq: int) -> None:
-        """Free memory before a journal entry: drop market data and bulky events, and move the rest to disk."""
+        """Free memory before a journal record: drop market data and bulky events, and move the rest to disk."""
         first = self._project(seq)
         first.state(seq, self.time_at(seq), self._clock_at(seq))
         self._checkpoints, self.first_seq, self._last_state = [(seq, first)], seq, None
@@ -211,7 +211,7 @@ class Timeline:
         return self._shelf.between(first, min(last, self._shelved_before), kind, count)
 
     def at(self, seq: int, id: str) -> Event | None:
-        """Return the event with this id among the journal entry `seq` and the events that it caused, or None.
+        """Return the event with this id among the journal record `seq` and the events that it caused, or None.
 
         Market events are stored without ids, so if the entry is one, it is returned with `id` as its id.
         """
@@ -228,13 +228,13 @@ class Timeline:
         return events if len(types) == 1 else sorted(events, key=log_order)
 
     def between(self, first: int, last: int, kind: type[E]) -> list[E]:
-        """Return the events of a type, or all for `Event`, from one journal entry to another, both included."""
+        """Return the events of a type, or all for `Event`, from one journal record to another, both included."""
         events: list[Any] = self.events if kind is Event else self._by_type[kind]
         found = events[bisect_left(events, first, key=seq_of) : bisect_right(events, last, key=seq_of)]
         return sorted(older + found, key=log_order) if (older := self._shelved(first, last, kind)) else found
 
     def up_to(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
-        """Return the last `count` events of these types up to a journal entry."""
+        """Return the last `count` events of these types up to a journal record."""
         found: list[E] = []
         for kind in types:
             give_way()
@@ -244,7 +244,7 @@ class Timeline:
         return sorted(found, key=log_order)[-count:]
 
     def after(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
-        """Return the first `count` events of these types after a journal entry."""
+        """Return the first `count` events of these types after a journal record."""
         found: list[E] = []
         for kind in types:
             start = bisect_right(self._by_type[kind], seq, key=seq_of)
@@ -267,7 +267,7 @@ class Timeline:
         return self.time_at(self.last_seq)
 
     def time_at(self, seq: int) -> int:
-        """Return when a journal entry was observed, in ns."""
+        """Return when a journal record was observed, in ns."""
         times = [self.market.time_at(seq)]
         if events := bisect_right(self.events, seq, key=seq_of):
             times.append(self.events[events - 1].observed_at)
@@ -288,9 +288,9 @@ class Timeline:
         return self._clock_times[ticks - 1] if ticks else 0
 
     def moment_of(self, seq: int) -> tuple[int, int]:
-        """Return the first and the last of the journal entries that the book decided on together with `seq`.
+        """Return the first and the last of the journal records that the book decided on together with `seq`.
 
-        The last is the clock tick that triggered the decision, or `NEVER` if it has yet to come. If the log has no
+        The last is the clock event that triggered the decision, or `NEVER` if it has yet to come. If the log has no
         ticks for that time, both are `seq`.
         """
         ticks, before = self._clock_seqs, bisect_left(self._clock_seqs, seq)
@@ -299,14 +299,14 @@ class Timeline:
         return ticks[before - 1] + 1 if before else self.first_seq, ticks[before] if before < len(ticks) else NEVER
 
     def seq_at(self, at: int) -> int:
-        """Return the last journal entry observed up to a time, or the first entry if there is none."""
+        """Return the last journal record observed up to a time, or the first entry if there is none."""
         seqs = range(self.first_seq, self.last_seq + 1)
         return self.first_seq + max(0, bisect_right(seqs, at, key=self.time_at) - 1)
 
     # State
 
     def state_at(self, seq: int) -> BookState:
-        """Return the book's state after a journal entry."""
+        """Return the book's state after a journal record."""
         moment, last = (seq, self.time_at(seq), self._clock_at(seq)), self._last_state
         if last is None or last[0] != moment:
             last = self._last_state = moment, self._project(seq).state(*moment)
@@ -325,15 +325,15 @@ class Timeline:
         return replace(last, pnl_today=plain(add(priced.pnl_today, subtract(last.pnl, priced.pnl))))
 
     def orders_at(self, seq: int) -> list[OrderRequested]:
-        """Return the orders that were working after a journal entry, as they were requested."""
+        """Return the orders that were working after a journal record, as they were requested."""
         return [each for id in self._unvalued(seq).orders if isinstance(each := self.get(id), OrderRequested)]
 
     def held_at(self, seq: int) -> dict[str, Decimal]:
-        """Return the quantity of each open position after a journal entry."""
+        """Return the quantity of each open position after a journal record."""
         return {name: each.quantity for name, each in self._unvalued(seq).positions.items()}
 
     def _unvalued(self, seq: int) -> Projection:
-        """Return orders and positions after a journal entry. Following the highest equity would take far longer."""
+        """Return orders and positions after a journal record. Following the highest equity would take far longer."""
         done, checkpoint = self._checkpoints[max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)]
         projection = checkpoint.projection()
         for event in self.between(done + 1, seq, Event):
@@ -368,19 +368,19 @@ class Timeline:
         return factors
 
     def _equity_after(self, seq: int) -> float:
-        """Return the equity after a journal entry. Once its prices are forgotten, those of the mark before count."""
+        """Return the equity after a journal record. Once its prices are forgotten, those of the mark before count."""
         if seq >= self.first_seq:
             return float(self._project(seq).equity(seq))
         earned = sum(mark.equity - self.book_at(mark.seq).cash for mark in self.up_to(seq, 1, [EquityMarked]))
         return float(self.book_at(seq).cash + earned)
 
     def book_at(self, seq: int) -> Book:
-        """Return the book's settings after a journal entry."""
+        """Return the book's settings after a journal record."""
         changes = self.between(0, seq, BookChanged)
         return decoded_book(changes[-1].settings) if changes else self._first_book
 
     def _project(self, seq: int) -> Valuation:
-        """Apply the events up to a journal entry to the nearest checkpoint, and leave new checkpoints on the way."""
+        """Apply the events up to a journal record to the nearest checkpoint, and leave new checkpoints on the way."""
         nearest = max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)
         done, checkpoint = self._checkpoints[nearest]
         head = next((each for each in reversed(self._heads) if done < each[0] <= seq), (done, checkpoint))

@@ -25,7 +25,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, lifecycle, verdicts
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.rollout import ModelStageChanged
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.events.verdicts import PORTFOLIO
@@ -44,7 +44,7 @@ class Valuation:
         self._midnight, self._cost_usd = 0, ZERO
         self._balances: dict[str, Decimal] = {}
         self._follow_instruments()
-        self._actions: dict[str, ActionApplied] = {}
+        self._actions: dict[str, CorporateActionApplied] = {}
         self._booked_at = 0
         """When anything but a price has last changed equity."""
         self._booked_seq = 0
@@ -98,7 +98,7 @@ class Valuation:
         return self._projection.cash or ZERO
 
     def track_peak(self, seq: int, ends_at: int = 0) -> None:
-        """Update the peak equity, from which drawdown is measured, with the prices up to the journal entry `seq`.
+        """Update the peak equity, from which drawdown is measured, with the prices up to the journal record `seq`.
 
         The prices of the newest timestamp may be incomplete, so they count only if `ends_at` is a later time.
         """
@@ -148,7 +148,7 @@ class Valuation:
         return self._projection.copy()
 
     def equity(self, seq: int) -> Decimal:
-        """Return cash and positions at the prices after a journal entry."""
+        """Return cash and positions at the prices after a journal record."""
         equity = self._cash(seq)
         for instrument in self._projection.positions:
             price = self._price(instrument, seq)
@@ -160,9 +160,9 @@ class Valuation:
         return equity
 
     def state(self, seq: int, now: int, clock: int) -> BookState:
-        """Return the book's state after the journal entry `seq`. All events up to it must have been applied.
+        """Return the book's state after the journal record `seq`. All events up to it must have been applied.
 
-        `now` is the time of that entry, and `clock` that of the last clock tick.
+        `now` is the time of that entry, and `clock` that of the last clock event.
         """
         self._expire_signals(now)
         if now > self._midnight:
@@ -323,7 +323,7 @@ class Valuation:
         if event.rule == "drawdown" and event.reason != "operator":
             self._peak, self._peak_seq = float(self.equity(event.seq)), event.seq
 
-    def on_action_applied(self, event: ActionApplied) -> None:
+    def on_corporate_action_applied(self, event: CorporateActionApplied) -> None:
         self._actions[event.key] = event
         if event.action == "split" and event.key in self._signals:
             self._signals[event.key] = with_levels(self._signals[event.key], event.factor)
@@ -334,5 +334,5 @@ class Valuation:
             self._peak = float(event.equity)  # all that is known of the time before the first price
 
 
-_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed, ActionApplied
+_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed, CorporateActionApplied
 _HANDLERS = handlers_of(Valuation)

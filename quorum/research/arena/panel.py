@@ -8,7 +8,7 @@ from itertools import combinations
 import numpy as np
 
 from quorum.display.formats import number
-from quorum.reports.luck.verdict import LEVEL
+from quorum.reports.luck.significance import LEVEL
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.arena import Likeness, SecondRound
 from quorum.research.arena import significance
@@ -44,15 +44,15 @@ def second_round_of(book: Book, once: Sequence[Outcome], twice: Sequence[Outcome
     net, has_paid = daily - float(cost / book.cash) / len(daily), gain > float(cost)
     chance = min(1.0, 2 * significance.chance_of(net if has_paid else -net))
     if not changed:
-        has_earned, verdict = False, "It did not earn its cost."
+        has_earned, conclusion = False, "It did not earn its cost."
     elif cost and money_of(book.currency) != "USD":
-        has_earned, verdict = None, "These are two currencies, so compare them yourself."
+        has_earned, conclusion = None, "These are two currencies, so compare them yourself."
     else:
         has_earned = has_paid if chance <= LEVEL else None
         doubt = "but that could be luck" if has_earned is None else "by more than chance"
-        verdict = f"It earned {'more' if has_paid else 'less'} than it cost, {doubt}."
+        conclusion = f"It earned {'more' if has_paid else 'less'} than it cost, {doubt}."
     sentence = (
         f"The second round changed {number(changed, 1).removesuffix('.0')} of the votes, and the profit by"
-        f" {gain:+z,.2f} {book.currency}, for ${cost:,.4f} in model calls. {verdict}"
+        f" {gain:+z,.2f} {book.currency}, for ${cost:,.4f} in model calls. {conclusion}"
     )
     return SecondRound(changed, round(gain, 2), cost, has_earned, sentence)

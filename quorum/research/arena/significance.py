@@ -15,7 +15,7 @@ import numpy as np
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.selection import NOISE
 from quorum.reports.luck.sharpe import NORMAL, independent_periods
-from quorum.reports.luck.verdict import LEVEL
+from quorum.reports.luck.significance import LEVEL
 from quorum.reports.measures.bootstrap import interval_of, stationary_indices
 from quorum.reports.measures.sweep_outcomes import VoteDay
 from quorum.reports.pages.arena import Figure

@@ -8,7 +8,7 @@ from itertools import compress
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.reports.luck.verdict import LEVEL, judge
+from quorum.reports.luck.significance import LEVEL, judge
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.reports.pages.arena import Standing

@@ -21,7 +21,7 @@ from quorum.display.choices import one_of
 from quorum.ledger.money import CENT, ZERO, quantize, subtract, total
 from quorum.market.frame import Floats
 from quorum.reports.cent_rounding import in_cents
-from quorum.reports.luck.verdict import MIN_TRADES
+from quorum.reports.luck.significance import MIN_TRADES
 from quorum.reports.measures.bootstrap import sum_interval
 from quorum.reports.pages.choice import hindsight_caveats
 from quorum.reports.pages.compare import Finished

@@ -50,9 +50,9 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
         StudyRow(dict(each.setting), dict(each.metrics), each.excluded, is_proved=each.is_proved)
         for each in summary.ranking
     ]
-    verdict = f"{summary.conclusion} {summary.out_of_sample}".strip()
+    significance = f"{summary.conclusion} {summary.out_of_sample}".strip()
     ending = ending_of([bool(each.failure) for each in runner.outcomes.values()])
-    Study("experiment", verdict, summary.caveats, ranking, ending=ending).write(folder)
+    Study("experiment", significance, summary.caveats, ranking, ending=ending).write(folder)
     (folder / SUMMARY).write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
 
 

@@ -16,7 +16,9 @@ _CHAINS = (
     " on earlier prices. A chain joins test windows as if one account had traded them in turn."
 )
 _SHARED_DAYS = " The chains share their days, so they are not independent evidence."
-_FIRST_DRAW = "The verdict and the chart use seed 0 and sample 0. The tables show means over all seeds and samples."
+_FIRST_DRAW = (
+    "The significance and the chart use seed 0 and sample 0. The tables show means over all seeds and samples."
+)
 
 
 def shown_metrics(summary: Summary) -> list[Metric]:
@@ -48,7 +50,7 @@ def page_of(summary: Summary, lines: list[Line]) -> Page:
         caveats=summary.caveats,
         charts=[ReturnsChart(lines)] if lines else [],
         chart_caption=_FIRST_DRAW * is_repeated,
-        verdict=summary.verdict,
+        significance=summary.significance,
         tables=tables,
         failures=summary.failures,
     )

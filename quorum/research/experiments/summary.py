@@ -1,4 +1,4 @@
-"""Sums up an experiment: the verdict on its winner, the results out of sample, and what could mislead.
+"""Sums up an experiment: the significance on its winner, the results out of sample, and what could mislead.
 
 A path is a chain of test windows, as if one account had traded them all.
 """
@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from quorum.display.formats import day, number, parse_iso, percent
 from quorum.market.frame import Floats
-from quorum.reports.luck import verdict
-from quorum.reports.luck.verdict import Verdict
+from quorum.reports.luck import significance
+from quorum.reports.luck.significance import Significance
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, sweep_caveats
 from quorum.reports.measures.trading_days import returns_per_year
@@ -61,7 +61,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     conclusion: str
     out_of_sample: str
     caveats: list[str]
-    verdict: Verdict | None
+    significance: Significance | None
     rows: int
     failures: dict[str, int]
     """Numbers of failed rows, by reason."""
@@ -76,7 +76,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> Summary:
     """Return the summary of a finished experiment."""
     plan, choice = runner.plan, choice_of(runner, found.ranking)
-    verdict = choice.verdict() if choice else None
+    significance = choice.significance() if choice else None
     paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
     median = median_path(folds, found, paths, plan.periods_per_year)
     splits = []
@@ -89,17 +89,17 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
     no_winner = f"No winner: every candidate failed, stopped early, never traded or has no {plan.matrix.rank_by}."
     return Summary(
         name=plan.name,
-        conclusion=verdict.sentence if verdict else no_winner,
+        conclusion=significance.sentence if significance else no_winner,
         out_of_sample=out_of_sample(paths, median),
         caveats=[
-            *(verdict.caveats if verdict else ()),
+            *(significance.caveats if significance else ()),
             *_caveats(runner, found.ranking),
             *_test_caveats(found),
             *restart_caveats(runner, folds, found),
             *_cold_caveats(runner, folds, found),
             *runner.caveats(),
         ],
-        verdict=verdict,
+        significance=significance,
         rows=len(runner.outcomes),
         failures=dict(failures.most_common()),
         spent_usd=spent_usd,
@@ -209,7 +209,7 @@ class MedianPath(msgspec.Struct, frozen=True):
     path: int
     """Its index in `paths`."""
     buy_and_hold: Metrics
-    edge: verdict.Figures | None
+    edge: significance.Figures | None
     """With seed 0 and sample 0. None if the days or trades are too few."""
 
 
@@ -225,7 +225,7 @@ def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods
     own, market, cash = np.hstack([(one.returns, one.market, one.cash_returns) for one in tests])
     # No choice has seen these days, so they are a single trial.
     yearly = returns_per_year([at for one in tests for at in one.days], periods_per_year)
-    judged = verdict.judge(
+    judged = significance.judge(
         own[:, None], 0, 1, yearly, market, cash=cash[:, None], trades=sum(one.trades for one in tests)
     )
     held = chained([replace(one, returns=one.market, metrics={}) for one in tests], periods_per_year)
@@ -260,17 +260,18 @@ def _result(metrics: Metrics) -> str:
     return text if sharpe is None else f"{text} with a Sharpe ratio of {number(sharpe)}"
 
 
-def _edge(edge: verdict.Figures | None) -> str:
+def _edge(edge: significance.Figures | None) -> str:
     if edge is None:
         return (
-            f"The edge over the market cannot be told from zero: that takes at least {verdict.MIN_DAYS} days and"
-            f" {verdict.MIN_TRADES} closed trades."
+            f"The edge over the market cannot be told from zero: that takes at least {significance.MIN_DAYS} days and"
+            f" {significance.MIN_TRADES} closed trades."
         )
     if edge.edge_sharpe <= 0:
         return "There is no edge over the market: holding the average position would have done as well."
+    can = "cannot" if edge.chance > significance.LEVEL else "can"
     return (
-        f"The edge over the market {'cannot' if edge.chance > verdict.LEVEL else 'can'} be told from zero: its Sharpe"
-        f" ratio is {number(edge.edge_sharpe)}, and luck alone does as well {verdict.percent(edge.chance)} of the time."
+        f"The edge over the market {can} be told from zero: its Sharpe ratio is {number(edge.edge_sharpe)},"
+        f" and luck alone does as well {significance.percent(edge.chance)} of the time."
     )
 
 
@@ -317,5 +318,5 @@ def _drawdown_limit_pct(runner: Runner, found: Findings, holdout: Holdout) -> fl
     if best is None:
         return None
     breakers = runner.books[runner.plan.rows(best.candidate, [holdout.window])[0]].breakers
-    is_final = breakers.action("drawdown") != "alert" and breakers.reset("drawdown") == "operator"
+    is_final = breakers.response("drawdown") != "alert" and breakers.reset("drawdown") == "operator"
     return breakers.max_drawdown_pct if is_final else None

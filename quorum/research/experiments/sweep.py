@@ -315,7 +315,7 @@ class SweepLog:
         self.watch, self.settings = TradingWatch(), SettingsWatch()
 
     def journal(self, event: Event) -> None:
-        """Count an input event of the backtest. Clock ticks are not counted; only the time of the first is kept."""
+        """Count an input event of the backtest. Clock events are not counted; only the time of the first is kept."""
         if type(event) is not ClockTicked:
             self._count(event)
         elif not self.first_clock:

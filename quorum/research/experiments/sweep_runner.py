@@ -17,7 +17,7 @@ from quorum.replay.cassette.find_questions import Span
 from quorum.replay.process_pool import GradualPool, LocalPool, Pool
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
-from quorum.reports.luck.verdict import Verdict
+from quorum.reports.luck.significance import Significance
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, ranked, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.pages.sweep import outcome_columns
@@ -44,10 +44,10 @@ OnScreened = Callable[[list[Outcome]], None]
 
 
 class Swept(NamedTuple):
-    """The outcomes of a sweep in the order of its settings, and the verdict on whether the best could be luck."""
+    """The outcomes of a sweep in the order of its settings, and the significance on whether the best could be luck."""
 
     outcomes: list[Outcome]
-    verdict: Verdict
+    significance: Significance
     is_interrupted: bool
     """If so, some settings have no outcome, or the best are not proved."""
 
@@ -146,19 +146,19 @@ class Sweeper:
         finished = self._finished()
         if not (finished and self._runner):
             raise KeyboardInterrupt("no setting is complete, so nothing was written")
-        pa.default_memory_pool().release_unused()  # the verdict needs the room that the market data had
+        pa.default_memory_pool().release_unused()  # the significance needs the room that the market data had
 
         outcomes = [outcome for _, outcome in finished]
         record_trials(outcome.trial for outcome in outcomes)
         choice = choice_of_sweep(self.books[0], outcomes)
-        verdict = choice.verdict() if choice else NO_RESULT
-        verdict = replace(verdict, caveats=(*verdict.caveats, *of_models, *self._runner.caveats()))
-        swept = Swept(outcomes, verdict, is_interrupted)
+        significance = choice.significance() if choice else NO_RESULT
+        significance = replace(significance, caveats=(*significance.caveats, *of_models, *self._runner.caveats()))
+        swept = Swept(outcomes, significance, is_interrupted)
 
         with NewFolder(folder, STUDY_FILES["sweep"]) as new:
             write_choice(choice, new.path)
             write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
-            write_sweep_page(self.books[0], outcomes, verdict, new.path / PAGE)
+            write_sweep_page(self.books[0], outcomes, significance, new.path / PAGE)
             self._study(swept).write(new.path)
             by_rank = sorted(finished, key=lambda each: each[1].rank)
             results = [(book, _swept_row(outcome)) for book, outcome in by_rank]
@@ -204,8 +204,10 @@ class Sweeper:
         outcomes = swept.outcomes
         ending = "unfinished" if swept.is_interrupted else ending_of([bool(each.failure) for each in outcomes])
         rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
-        caveats = [*swept.verdict.caveats, *sweep_caveats(outcomes)]
-        return Study("sweep", swept.verdict.sentence, caveats, [*map(_study_row, rows)], not self._has_function, ending)
+        caveats = [*swept.significance.caveats, *sweep_caveats(outcomes)]
+        return Study(
+            "sweep", swept.significance.sentence, caveats, [*map(_study_row, rows)], not self._has_function, ending
+        )
 
 
 def _swept_row(outcome: Outcome) -> SweptRow:

@@ -18,7 +18,7 @@ from quorum.reports.measures.sweep_outcomes import VoteDay, Votes
 from quorum.research.experiments.sweep import SweepLog
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import NOTHING, PricePart, QuestionAsked, VerdictFailed, VerdictGiven
@@ -32,7 +32,7 @@ class VoteLog(SweepLog):
         super().__init__()
         self._calendars = dict(zip((each.id for each in book.instruments), calendars(book), strict=True))
         self._first_prices = cache(lambda instrument: _first_prices(frames, instrument))
-        self._actions: dict[str, list[ActionApplied]] = defaultdict(list)
+        self._actions: dict[str, list[CorporateActionApplied]] = defaultdict(list)
         self._versions: set[str] = set()
         self._deadlines: dict[str, int] = {}
         self._answers, self._failures, self._cost_usd = 0, 0, NOTHING
@@ -57,7 +57,7 @@ class VoteLog(SweepLog):
         A consensus that is reached after that question is not scored.
         """
         super().derived(event)
-        if isinstance(event, ActionApplied):
+        if isinstance(event, CorporateActionApplied):
             self._actions[event.key].append(event)
         elif isinstance(event, ConsensusReached):
             for name in [event.instrument] if event.weights is None else self._asked:

@@ -32,7 +32,7 @@ from quorum.strategies.columns.definition import MISSING, PRICES, ColumnsDefinit
 
 
 class Frames:
-    """Collects the data frames passed to `quorum.replay`, and saves them as an archive.
+    """Collects the data frames passed to `quorum.backtest`, and saves them as an archive.
 
     All methods raise QuorumError.
     """

@@ -16,7 +16,7 @@ from quorum.ledger.money import ZERO, exact, plain
 from quorum.research.gap.session import ORDER_KIND, Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
@@ -87,7 +87,7 @@ class Account:
 
         `emitted` are the events that the desk produced from `entry`. Other inputs are ignored.
         """
-        for action in (each for each in emitted if isinstance(each, ActionApplied) and each.held):
+        for action in (each for each in emitted if isinstance(each, CorporateActionApplied) and each.held):
             traded = Traded("", entry.occurred_at, entry.key, action.action)
             traded = self.traded.setdefault(f"{entry.key} {action.action}", traded)
             traded.quantity += action.quantity - action.held

@@ -26,8 +26,8 @@ from quorum.research.gap.session import FRAME_ROWS, Session, Step, Timed
 from quorum.research.gap.strategy import SessionStrategy
 from quorum.research.gap.venue import Reports, Venue
 from quorum.schemas.base import Event
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import BookChangeRequested, BookRetirementRequested, TradeConfirmed, TradeDeclined
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderRequested
@@ -37,7 +37,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.strategies.host.loading import Load
 
 LAST_RANK = NEVER
-"""A replay's own clock tick comes after all of the session's entries of that time."""
+"""A replay's own clock event comes after all of the session's entries of that time."""
 
 
 class Host(Backtest):
@@ -112,7 +112,7 @@ class Host(Backtest):
                 self._tick(max(at, self.now))
 
     def _next_tick(self) -> int:
-        """Return when the desk gets the clock tick that it needs, unless one of the session's comes first."""
+        """Return when the desk gets the clock event that it needs, unless one of the session's comes first."""
         if self._step is Step.REPORTS:
             self._delays.note_due(self.desk.due, self.desk.seq)
             return NEVER
@@ -132,7 +132,7 @@ class Host(Backtest):
             self._apply(answer)
 
     def _apply(self, event: Event) -> None:
-        if isinstance(event, ActionTaken) and self._step < Step.ORDER_DELAYS:
+        if isinstance(event, CorporateActionTaken) and self._step < Step.ORDER_DELAYS:
             self._deliver_fills(event)
         if self._step is Step.REPORTS:
             self._journal(event)
@@ -189,7 +189,7 @@ class Host(Backtest):
 
     def _route(self, events: list[Event]) -> None:
         for event in events:
-            if isinstance(event, OrderRequested | CancelRequested | ActionApplied):
+            if isinstance(event, OrderRequested | CancelRequested | CorporateActionApplied):
                 self._push(OUTPUTS[type(event)](self, event))
             elif isinstance(event, QuestionAsked):
                 for request in event.requests():

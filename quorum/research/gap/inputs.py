@@ -35,8 +35,8 @@ from quorum.research.gap.session import (
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, HistoryGiven
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
@@ -51,7 +51,7 @@ from quorum.schemas.events.verdicts import (
     requests_of,
 )
 
-Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken | SeriesPublished
+Published = TweetPosted | NewsPublished | FundingSettled | CorporateActionTaken | SeriesPublished
 
 
 def _before(session: Session, reference: Frame) -> Frame:
@@ -126,10 +126,10 @@ class Inputs:
 
 
 class Delays:
-    """The delays of clock ticks and of the strategy's responses that a live session had."""
+    """The delays of clock events and of the strategy's responses that a live session had."""
 
     def __init__(self, session: Session) -> None:
-        """Index the clock ticks and the strategy's answers."""
+        """Index the clock events and the strategy's answers."""
         ticks = session.journaled(ClockTicked)
         self._answers = [each for each in session.entries if isinstance(each, TargetsStated | StrategyFailed)]
         self._tick_seqs, self._tick_times = [x.seq for x in ticks], [*(x.observed_at for x in ticks), NEVER]
@@ -138,7 +138,7 @@ class Delays:
         """When bars closed in the session, and with which entry. The replay of its journal notes them."""
 
     def note_due(self, due: int, seq: int) -> None:
-        """Record that after the journal entry `seq`, the live desk was waiting for a clock tick at the time `due`.
+        """Record that after the journal record `seq`, the live desk was waiting for a clock event at the time `due`.
 
         This shows how late the next tick was. Only a replay of the journal can tell.
         """
@@ -146,7 +146,7 @@ class Delays:
         self._needed_from[n] = min(self._needed_from[n], due)
 
     def tick_at(self, due: int) -> int:
-        """Return when a due clock tick is delivered: as late as in the live session, or else on time."""
+        """Return when a due clock event is delivered: as late as in the live session, or else on time."""
         n = bisect_right(self._tick_times, due, hi=len(self._tick_seqs))
         return self._tick_times[n] if self._needed_from[n] <= due else due
 

@@ -173,7 +173,7 @@ NOT_LIVE = "is not a live session from `quorum books export`; to compare two bac
 
 
 class Session:
-    """A live session in memory, from its first settings to its last journal entry."""
+    """A live session in memory, from its first settings to its last journal record."""
 
     def __init__(self, folder: Path) -> None:
         """Raise ArchiveError if the folder is not a live session, and DivergedError if its log was altered."""
@@ -185,7 +185,7 @@ class Session:
             raise DivergedError(f"{folder}: its log does not match log/SHA256SUMS; export the book again")
         changes = self.derived(BookChanged)
         self.books = {change.seq: book_of(change.settings) for change in changes} or {0: newest}
-        """All versions of the settings, by the journal entry from which they applied."""
+        """All versions of the settings, by the journal record from which they applied."""
         self.first_seq, self.book = next(iter(self.books.items()))
         if any(book.conversions for book in self.books.values()):
             raise ArchiveError(f"{folder}: a session in several currencies cannot be compared with its backtest")

@@ -64,7 +64,7 @@ class Reports:
                 if isinstance(each, OrderFilled):
                     self._fills.setdefault((each.key, each.liquidity), []).append(each)
         self._answered = [each for each in session.orders if self._answers[each.id] and each.role not in PROTECTIVE]
-        """Orders that show the delay. An executor holds stops and targets back until their entry fills."""
+        """Orders that show the delay. An executor holds stops and take-profits back until their entry fills."""
         self._outward, self._back = _Queue(), _Queue()
         self.held = {each.cause: each.quantity for each in session.derived(PositionChanged)}
         """The session's position after each booking."""

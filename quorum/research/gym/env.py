@@ -130,7 +130,7 @@ def task_of(
         start: Date or time at which the period begins, in UTC unless it has a time zone.
         end: Date or time before which the period ends.
         render_mode: Must be None, because the environment draws nothing.
-        **changes: Settings that override the book's, as in `quorum.replay`.
+        **changes: Settings that override the book's, as in `quorum.backtest`.
 
     Returns:
         The settings and data that all episodes share.

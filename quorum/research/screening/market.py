@@ -19,7 +19,7 @@ from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series.dates import bars_of
 from quorum.series.define import Bar
@@ -32,8 +32,8 @@ class Action(NamedTuple):
     """A split, a dividend or a delisting of the instrument with the index `k`."""
 
     k: int
-    taken: ActionTaken
-    applied: ActionApplied
+    taken: CorporateActionTaken
+    applied: CorporateActionApplied
     """As it applies to a book without a position."""
 
 
@@ -75,7 +75,7 @@ class Market:
         # A run goes on until the mark after its last bar.
         self.actions_before: dict[int, list[Action]] = defaultdict(list)
         self.actions_at_close: dict[int, list[Action]] = defaultdict(list)
-        self.applied: dict[str, list[ActionApplied]] = {}
+        self.applied: dict[str, list[CorporateActionApplied]] = {}
         for event in inputs:
             if event.observed_at <= -(-last // every) * every:
                 self._add_input(desk, event)
@@ -136,7 +136,7 @@ class Market:
         """Apply a corporate action to the prices, and note its row. A text changes nothing in such a book."""
         if isinstance(event, NewsPublished | TweetPosted):
             return
-        if not isinstance(event, ActionTaken):
+        if not isinstance(event, CorporateActionTaken):
             raise NeedsEngineError(f"the archive has events of the type {type(event).__name__}")
         holding = desk.holdings.get(event.key)
         if holding is None:

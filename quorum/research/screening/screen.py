@@ -19,7 +19,7 @@ from quorum.research.screening.market import Market
 from quorum.research.screening.one_instrument import OneInstrument
 from quorum.research.screening.portfolio import Portfolio
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.series.portfolio import PortfolioDefinition
 from quorum.strategies.columns.answers import Answer
 from quorum.strategies.columns.rows import Table
@@ -108,7 +108,7 @@ class Screen:
         if key != self._tables[0]:
             if self._data.past:
                 self._data.past.warm_inputs(inputs)
-            actions = [each for each in self._data.inputs if type(each) is ActionTaken]
+            actions = [each for each in self._data.inputs if type(each) is CorporateActionTaken]
             self._tables = key, columns.tables(self._frames, actions)
 
         found = {}

@@ -19,7 +19,7 @@ MODEL_BUDGET_USD = 2
 def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
     """Return the YAML of the book of `quorum demo`, for bars of `bar_min` minutes.
 
-    Its moving averages are short enough to give the 30 trades that a verdict on luck needs.
+    Its moving averages are short enough to give the 30 trades that a significance test needs.
     """
     fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
     fitted = Fitted(

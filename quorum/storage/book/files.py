@@ -235,6 +235,10 @@ def trust_books(books: Iterable[Book]) -> None:
                 allow_without_keys(code)
 
 
+OTHER_NAMES = {"strategy.target_atr": "strategy.take_profit_atr", "breakers.actions": "breakers.responses"}
+"""Names that people may try, with the setting that they mean."""
+
+
 def _explained(refusal: str) -> str:
     """Return a validation error in the words of a BOOK.yaml, with the closest setting name or the allowed values."""
     found = re.search(r", at `(.+?)`", refusal)
@@ -245,6 +249,8 @@ def _explained(refusal: str) -> str:
         elsewhere = [path for path in setting_paths() if path.endswith(f".{unknown[1]}")]
         close = elsewhere if len(elsewhere) == 1 else get_close_matches(unknown[1], known, n=1)
         name = f"{place}.{unknown[1]}" if place else unknown[1]
+        if name in OTHER_NAMES:
+            close = [OTHER_NAMES[name]]
         return f"{name} is not a setting" + (f"; did you mean {close[0]}?" if close else "")
     if missing := re.search(r"missing required field `(.+?)`", refusal):
         return f"{place}.{missing[1]} is missing" if place else f"{missing[1]} is missing"

@@ -185,7 +185,7 @@ def _strategy(mode: str, rule: str) -> Iterator[Line]:
         yield "  with: {}", "values for the rule's parameters"
     else:
         yield "  stop_atr: 10.0", "stop-loss, in average true ranges from the entry"
-        yield "  target_atr: 20.0", "take-profit, in average true ranges from the entry"
+        yield "  take_profit_atr: 20.0", "take-profit, in average true ranges from the entry"
 
 
 def _voters(*, has_texts: bool) -> Iterator[Line]:

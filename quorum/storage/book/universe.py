@@ -95,7 +95,7 @@ def _matches(pattern: str, archive: str, folder: Path) -> list[dict[str, Any]]:
     from quorum.archive.reader.files import keys
     from quorum.archive.reader.listing import ALWAYS
     from quorum.archive.reader.locate import file_sequences, find_files
-    from quorum.schemas.events.actions import ActionTaken
+    from quorum.schemas.events.corporate_actions import CorporateActionTaken
 
     if not archive:
         raise BookError(f"{pattern} names the instruments of an archive; set `archive`, or name a file as `members`")
@@ -104,7 +104,7 @@ def _matches(pattern: str, archive: str, folder: Path) -> list[dict[str, Any]]:
     ids = set(filter(matches, {key for file in files if file.kind in MARKET_KINDS for key in keys(file)}))
     known, later = set[str](), set[str]()
     for action in read_events(file_sequences([file for file in files if file.kind == "actions"]), None, *ALWAYS):
-        if type(action) is ActionTaken and action.action == "rename" and action.key in ids:
+        if type(action) is CorporateActionTaken and action.action == "rename" and action.key in ids:
             later |= {action.symbol} - known
             known |= {action.key, action.symbol}
     if not ids:

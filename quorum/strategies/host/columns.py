@@ -24,7 +24,7 @@ from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.trust import trusted_copy
 from quorum.market.frame import Frame, Ints
 from quorum.schemas.book.code import Code
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.targets import Target
 from quorum.series.define import FLAT, LONG, SHORT, Bar, Want
 from quorum.series.graph import Input
@@ -77,7 +77,7 @@ class Columns:
         self.doubted: set[str] = set()
         """What may not do what its author expects: `weights`, `history`, or a level that has changed in vain."""
 
-    def foresee(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> None:
+    def foresee(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> None:
         """Compute a backtest's signals in advance. Raises AnswerError at look-ahead, or the function's own error."""
         listed, is_wide = self.inputs.desk.listed, self.definition.weights
         asked = self._asked()
@@ -101,7 +101,7 @@ class Columns:
             locate(error, self.file, f"on the bars{name}")
             raise
 
-    def tables(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> dict[int, Table]:
+    def tables(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> dict[int, Table]:
         """Return the bars that the function receives for a whole backtest, by instrument or for `ALL`."""
         rows = self._played(frames, actions)
         return {k: self._table(rows, k) for k in self._asked()}
@@ -115,7 +115,7 @@ class Columns:
             return [ALL]
         return [each.index for each in self.inputs.desk.listed if each.instrument.traded and each.lead is each]
 
-    def _played(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> Rows:
+    def _played(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> Rows:
         """Return the rows so far, and those that this data will add."""
         desk = self.inputs.desk
         playback = Playback(desk.book, self.inputs.parameters)

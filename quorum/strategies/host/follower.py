@@ -88,7 +88,7 @@ class Follower:
     def due(self) -> int:
         """The time in ns at which the strategy stops waiting for late bars, or `NEVER`.
 
-        It proceeds only with the next journal entry after that.
+        It proceeds only with the next journal record after that.
         """
         desk = self.running.desk
         return desk.now if desk and self._closed else self.host.due if self.host else NEVER
@@ -104,7 +104,7 @@ class Follower:
         return self._is_stopped or self.running.is_retired
 
     def feed(self, entries: Iterable[Event]) -> None:
-        """Process the journal entries that continue the sequence, and skip repeated or out-of-order ones."""
+        """Process the journal records that continue the sequence, and skip repeated or out-of-order ones."""
         for entry in entries:
             if entry.seq == self.seq + 1 and not self.has_ended:
                 try:
@@ -200,7 +200,7 @@ class Follower:
     def _differ(self, desk: Desk, entry: TargetsStated, instrument: str) -> None:
         self._fail(
             desk,
-            f"it now arrives at another target for {instrument} than journal entry {entry.seq:,} has;"
+            f"it now arrives at another target for {instrument} than journal record {entry.seq:,} has;"
             " `quorum strategy check` finds what it does not repeat after a restart",
         )
 

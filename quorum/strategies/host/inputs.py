@@ -25,7 +25,7 @@ from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.series.dates import BarMaker, candle_of
 from quorum.series.define import Bar, Definition, Position, Series, across
 from quorum.series.define import series as published_series
@@ -325,7 +325,7 @@ class Inputs:
 
     # Corporate actions and rolls
 
-    def follow_action(self, taken: ActionTaken, action: ActionApplied) -> None:
+    def follow_action(self, taken: CorporateActionTaken, action: CorporateActionApplied) -> None:
         """Adjust the inputs for a split or a dividend, including bars that still wait for other markets' bars."""
         holding = self.desk.holdings[action.instrument]
         if action.action == "split":

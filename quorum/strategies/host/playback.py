@@ -14,7 +14,7 @@ from quorum.agents.ingestion.prices import record_row
 from quorum.ledger.money import CONTEXT
 from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.series.define import Bar
 from quorum.series.streaming import frozen
 from quorum.strategies.host.inputs import Inputs, Parameters
@@ -32,10 +32,10 @@ class Playback:
         self.desk = Desk(book)
         self.inputs = Inputs(self.desk, parameters)
         self._closed: Closed = []
-        self._actions: list[ActionTaken] = []
+        self._actions: list[CorporateActionTaken] = []
         """Those that are still to come, the latest first."""
 
-    def play(self, frames: Iterable[Frame], actions: Iterable[ActionTaken] = ()) -> Iterator[Bar]:
+    def play(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken] = ()) -> Iterator[Bar]:
         """Process more market data and its corporate actions, and yield each bar that the strategy would receive.
 
         Raises whatever an indicator raises.
@@ -76,7 +76,7 @@ class Playback:
                 inputs.update(bars, now)
                 yield from (bar for timeframe, _, bar in bars if timeframe == inputs.timeframe)
 
-    def _follow(self, taken: ActionTaken) -> None:
+    def _follow(self, taken: CorporateActionTaken) -> None:
         self.desk.now, holding = taken.observed_at, self.desk.holdings.get(taken.key)
         with localcontext(CONTEXT):
             if holding and (action := record_action(self.desk, holding, taken)):

@@ -25,7 +25,7 @@ class Statements(Struct):
     """The target positions that a live strategy has sent, kept until the book's journal confirms them."""
 
     newest: dict[str, tuple[int, Target]] = {}
-    """By instrument: the journal entry after which its target was stated, and that target."""
+    """By instrument: the journal record after which its target was stated, and that target."""
     unsent: dict[str, int] = {}
     """The instruments whose target the journal lacks, each with the entry from which answers contain it."""
     ahead: dict[str, tuple[int, Target]] = {}
@@ -34,7 +34,7 @@ class Statements(Struct):
     unconfirmed: dict[int, tuple[Target, ...]] = {}
     """The targets of each answer, by the entry that it saw."""
     missed: dict[str, list[tuple[int, int]]] = {}
-    """By instrument, the entries at the market that were withdrawn while they were unsent. Each has the journal entries
+    """By instrument, the entries at the market that were withdrawn while they were unsent. Each has the journal records
     after which it was stated and withdrawn."""
     unit: Unit = "fraction"
     tolerance_pct: float | None = None

@@ -14,8 +14,8 @@ from quorum.agents.timetable import NOT_CURRENT
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import StrategyWarned, Target, TargetsStated
@@ -174,7 +174,7 @@ class StrategyHost:
         locate(error, self.file, f"on the bar{name} that opened at {moment(int(start) * NS_PER_S)} UTC")
 
     def state(self, targets: list[Target], now: int, journal: Journal) -> None:
-        """Pass target positions to `journal` in a `TargetsStated` event that answers the newest journal entry."""
+        """Pass target positions to `journal` in a `TargetsStated` event that answers the newest journal record."""
         book, seq, portfolio = self._desk.book.name, self._desk.seq, self._portfolio
         journal(
             TargetsStated(
@@ -192,11 +192,11 @@ class StrategyHost:
     def follow(self, entry: Event, events: Sequence[Event]) -> Sequence[Event]:
         """Update the strategy's inputs for a corporate action, a series' value or warm-up data.
 
-        Return any warnings. `entry` is a journal entry, and `events` are what the desk has produced from it.
+        Return any warnings. `entry` is a journal record, and `events` are what the desk has produced from it.
         """
-        if type(entry) is ActionTaken:
+        if type(entry) is CorporateActionTaken:
             for action in events:
-                if isinstance(action, ActionApplied):
+                if isinstance(action, CorporateActionApplied):
                     self.inputs.follow_action(entry, action)
         elif type(entry) is SeriesPublished or type(entry) is FundingSettled:
             self.inputs.published.record(entry)

@@ -16,13 +16,13 @@ from quorum.agents.state.snapshot import unpack
 from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events.actions import DELISTINGS, ActionTaken
+from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionTaken
 from quorum.strategies.host.errors import described
 from quorum.strategies.host.inputs import Inputs, Learned, SavedInputs
 from quorum.strategies.host.playback import Playback
 
 
-def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTaken], now: int) -> SavedInputs:
+def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[CorporateActionTaken], now: int) -> SavedInputs:
     """Run a strategy's indicators over split-adjusted past data, and return their state.
 
     Raises ValueError if one fails.
@@ -45,7 +45,7 @@ def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTak
     return saved
 
 
-def in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
+def in_latest_shares(actions: Sequence[CorporateActionTaken]) -> Iterator[CorporateActionTaken]:
     """Yield the corporate actions other than splits, newest first, with their amounts adjusted for all later splits."""
     shares: dict[str, float] = {}
     for each in reversed(actions):

@@ -10,7 +10,7 @@ from quorum.connectors.files.code import read_source
 from quorum.schemas.book.code import Code
 
 FOLLOWERS = {"signal": "follow_signal", "weights": "follow_weights"}
-"""The rules that follow what another program has computed, by the argument of `quorum.replay` that passes it."""
+"""The rules that follow what another program has computed, by the argument of `quorum.backtest` that passes it."""
 _QUOTED_SERIES = re.compile(r"""series\(('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")
 
 

@@ -14,7 +14,7 @@ import msgspec
 
 from quorum.ledger.money import CENT, ONE, ZERO, floor_to_step, plain
 from quorum.schemas.base import derived_id
-from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole, role_name
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
 from quorum.testkit.conformance.transcript import OVERDUE, Order
 
@@ -78,7 +78,7 @@ class Player:
     def batch(self) -> Iterator[None]:
         """Send the block's orders and cancels together: publish one quote before them, and one progress report after.
 
-        That is how a desk sends the requests that one journal entry causes.
+        That is how a desk sends the requests that one journal record causes.
         """
         if self._is_batching:
             yield
@@ -107,7 +107,7 @@ class Player:
 
     def exit(self, order_type: str = "market", **fields: Any) -> Order:  # noqa: ANN401
         """Send a reduce-only order to sell."""
-        role = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}[order_type]
+        role = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "take_profit"}[order_type]
         return self.order("sell", order_type=order_type, role=role, reduce_only=True, **fields)
 
     def enter(
@@ -136,7 +136,7 @@ class Player:
             for id in (each if isinstance(each, str) else each.request.id for each in orders):
                 self.stage.send(self._scenario, CancelRequested, times, order=id, reason=reason)
 
-    def move(self, entry: Order, role: str, price: Decimal) -> None:
+    def move(self, entry: Order, role: OrderRole, price: Decimal) -> None:
         """Move an entry's stop or take-profit, as `role` says, to `price`.
 
         The new order is sent first, and the old one is canceled once the new one is accepted.
@@ -145,7 +145,7 @@ class Player:
         terms = {"quantity": old.quantity, "protects": old.protects, "replaces": old.id, "exit_kind": f"rule_{role}"}
         new = self.exit(old.order_type, trigger_price=plain(price), **terms)
         if self.until(lambda: new.steps) and not new.has_ended:
-            self.cancel(old.id, reason=f"the {role} has moved")
+            self.cancel(old.id, reason=f"the {role_name(role)} has moved")
 
     def reach(self, entry: Order, direction: int) -> None:
         """Move the test price past an entry's stop (`direction` -1) or take-profit (1), then close the position.

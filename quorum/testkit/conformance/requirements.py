@@ -27,7 +27,7 @@ from quorum.testkit.conformance.transcript import OVERDUE, Breach, Order, Step, 
 RESTART = "restart"
 """Name of the scenario that has its own requirement."""
 CROSSING_NS = 1 * NS_PER_S
-"""How long an entry may still fill after its stop or target has traded: such a fill crossed the cancel."""
+"""How long an entry may still fill after its stop or take-profit has traded: such a fill crossed the cancel."""
 SLIPPAGE, SLIPPAGE_TICKS = Decimal("0.005"), Decimal(2)
 """How far a fill may be from its trigger: this share of the price plus this many ticks."""
 Check = Callable[[Transcript], Iterator[Breach]]
@@ -274,7 +274,7 @@ def _stays_until_all_is_closed(seen: Transcript) -> Iterator[Breach]:
 
 @_requirement("protection", lambda order: order.entry and order.filled)
 def _closes_at_most_its_entry(seen: Transcript) -> Iterator[Breach]:
-    """A stop or target closes no more than its entry has filled."""
+    """A stop or take-profit closes no more than its entry has filled."""
     open_by_entry: dict[Order, Decimal] = defaultdict(Decimal)
     for step, fill in seen.fills:
         entry = step.order.entry or step.order
@@ -286,7 +286,7 @@ def _closes_at_most_its_entry(seen: Transcript) -> Iterator[Breach]:
 
 @_requirement("trigger", lambda order: order.request.counts_from_fill and order.filled)
 def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
-    """A stop or target trades at its trigger: at its distance from the entry's first fill, or at its price."""
+    """A stop or take-profit trades at its trigger: at its distance from the entry's first fill, or at its price."""
     waiting: dict[Order, bool] = {}
     for step in seen.steps:
         order, answer = step.order, step.answer
@@ -302,13 +302,13 @@ def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
 
 @_requirement("rest", lambda order: order.filled and order.entry and order.entry.filled < order.entry.request.quantity)
 def _cancels_the_rest_of_the_entry(seen: Transcript) -> Iterator[Breach]:
-    """Once a stop or target trades, the rest of its entry is canceled."""
+    """Once a stop or take-profit trades, the rest of its entry is canceled."""
     traded_at: dict[Order, int] = {}
     for step, fill in seen.fills:
         if step.order.entry:
             traded_at.setdefault(step.order.entry, fill.occurred_at)
         elif fill.occurred_at > traded_at.get(step.order, fill.occurred_at) + CROSSING_NS:
-            yield step.breach("kept filling after its stop or target had traded")
+            yield step.breach("kept filling after its stop or take-profit had traded")
 
 
 @_requirement("max_notional", lambda order: order.request.max_notional and order.is_partly_filled)
@@ -336,7 +336,7 @@ def _opens_nothing_beyond_its_stop(seen: Transcript) -> Iterator[Breach]:
 
 
 def _trigger(seen: Transcript, order: Order) -> Decimal | None:
-    """Return the price at which a stop or target must trade; None if its entry has not filled."""
+    """Return the price at which a stop or take-profit must trade; None if its entry has not filled."""
     if order.entry and order.entry.first_price is None:
         return None
     return level_of(order.request, order.entry.first_price if order.entry else None, seen.book.instruments[0].tick_size)

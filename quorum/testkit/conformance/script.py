@@ -8,6 +8,7 @@ from decimal import Decimal
 
 from quorum.schemas.base import NS_PER_S, derived_id
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.events.execution import OrderRole
 from quorum.testkit.conformance.player import AWAY, BEYOND, DISTANCE, FAR, LOTS, THIN, Player, Settings
 from quorum.testkit.conformance.requirements import RESTART
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
@@ -174,7 +175,7 @@ def _protection(player: Player, direction: int) -> None:
 
 
 _scenario("stop")(lambda player: _protection(player, -1))
-_scenario("target", lambda player: player.follows_quotes)(lambda player: _protection(player, 1))
+_scenario("take_profit", lambda player: player.follows_quotes)(lambda player: _protection(player, 1))
 
 
 @_scenario("stop while filling", lambda player: player.follows_quotes)
@@ -185,8 +186,8 @@ def _stop_while_filling(player: Player) -> None:
     player.reach(entry, -1)
 
 
-def _moved(player: Player, role: str, direction: int) -> None:
-    """Move a stop (-1) or a target (1) away and back, close half, and move the market to it."""
+def _moved(player: Player, role: OrderRole, direction: int) -> None:
+    """Move a stop (-1) or a take-profit (1) away and back, close half, and move the market to it."""
     entry = player.enter(times=2)
     player.end_entries()
     if entry.first_price is not None:
@@ -198,7 +199,7 @@ def _moved(player: Player, role: str, direction: int) -> None:
 
 
 _scenario("moved stop")(lambda player: _moved(player, "stop", -1))
-_scenario("moved target")(lambda player: _moved(player, "target", 1))
+_scenario("moved target")(lambda player: _moved(player, "take_profit", 1))
 
 
 @_scenario("stop entry")

@@ -133,7 +133,7 @@ class KafkaStage(Stage):
         )
 
     def quote(self) -> None:
-        """Publish a quote at the current test price and size, on the topic `ticks` and as the next journal entry."""
+        """Publish a quote at the current test price and size, on the topic `ticks` and as the next journal record."""
         self._quotes += 1
         now, price, size = time.time_ns(), float(self.price), float(self.size)
         quote = QuoteTicked(

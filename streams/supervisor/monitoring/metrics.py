@@ -47,13 +47,13 @@ SLOW_S = (0.05, 0.1, 0.25, 0.5, 1, 2, 3, 5, 8, 13, 20, 30, 60, 120)
 SEQUENCED = Total("quorum_sequencer_records", "Input records processed, including refused ones.", ["journal", "topic"])
 REFUSED = Total("quorum_sequencer_refused", "Input records refused.", ["topic", "reason"])
 UNREAD = Total("quorum_sequencer_unread", "Input records that no book reads.", ["topic"])
-ENTRIES = Total("quorum_journal_entries", "Journal entries written.", ["book"])
+ENTRIES = Total("quorum_journal_entries", "Journal records written.", ["book"])
 SEQUENCER_LAG = Gauge(
     "quorum_sequencer_lag_offsets", "Input offsets not yet sequenced.", ["journal", "topic", "partition"]
 )
 BLOCKED = Gauge("quorum_partition_blocked", "1 while an open transaction blocks it.", ["topic", "partition"])
 DESK_EVENTS = Total("quorum_desk_events", "Events published by the desk.", ["book", "type"])
-DESK_SEQ = Gauge("quorum_desk_seq", "Last journal entry processed.", ["book"])
+DESK_SEQ = Gauge("quorum_desk_seq", "Last journal record processed.", ["book"])
 DESK_TIME = Gauge("quorum_desk_entry_time_seconds", "Time of the last entry processed.", ["book"])
 DESK_LAG = Gauge("quorum_desk_lag_offsets", "Journal offsets not yet processed.", ["partition"])
 STOPPED = Gauge("quorum_book_stopped", "1 if an agent failed and the book stopped.", ["book"])
@@ -74,7 +74,7 @@ TEXTS = Total("quorum_ingestion_texts", "Texts vetted, discarded or flagged.", [
 VOTES = Total("quorum_consensus_votes", "Ended votes, by their action or why they had none.", ["book", "outcome"])
 DECISIONS = Total("quorum_risk_decisions", "Trades approved, or rejected by a limit.", ["book", "outcome", "limit"])
 CLAMPS = Total("quorum_risk_clamps", "Approved trades that a limit has made smaller.", ["book", "limit"])
-TRIPS = Total("quorum_breaker_trips", "Times that a breaker has opened or was extended.", ["book", "rule", "action"])
+TRIPS = Total("quorum_breaker_trips", "Times that a breaker has opened or was extended.", ["book", "rule", "response"])
 VERDICTS = Total("quorum_verdicts", "Verdicts and failures, by outcome.", ["model", "outcome"])
 VERDICT_S = Histogram("quorum_verdict_seconds", "Latency of verdicts.", ["model"], buckets=SLOW_S)
 VERDICT_USD = Total("quorum_verdict_cost_usd", "Cost of verdicts.", ["model"])
@@ -147,7 +147,7 @@ class SequencerMeter:
         UNREAD.labels(topic).inc()
 
     def wrote(self, seqs: Mapping[str, int], letters: Sequence[RecordRefused]) -> None:
-        """Count a written transaction, given each book's last journal entry and the dead letters."""
+        """Count a written transaction, given each book's last journal record and the dead letters."""
         for book, seq in seqs.items():
             if seq > self._seqs.get(book, 0):
                 ENTRIES.labels(book).inc(seq - self._seqs.get(book, 0))
@@ -264,7 +264,7 @@ def _counters_of(event: Event) -> Iterator[tuple[prometheus.Counter, tuple[str, 
         case TradeRejected():
             yield DECISIONS, ("rejected", event.limit)
         case BreakerTripped():
-            yield TRIPS, (event.rule, event.action)
+            yield TRIPS, (event.rule, event.response)
         case ProcessingFailed():
             yield FAILURES, (event.agent,)
         case AlertRaised():
@@ -352,7 +352,7 @@ def show_book(host: ShownBook) -> None:
     for key, constraints in [(book.name, desk.breakers.constraints), *((x.name, x.constraints) for x in desk.listed)]:
         for rule, constraint in constraints.items():
             if constraint.source == "breaker":
-                BREAKER.labels(book.name, key, rule).set(constraint.action != "alert")
+                BREAKER.labels(book.name, key, rule).set(constraint.response != "alert")
     for holding in desk.listed:
         POSITION.labels(book.name, holding.name).set(float(holding.position.quantity))
 

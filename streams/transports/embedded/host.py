@@ -117,7 +117,7 @@ class Trading:
             desk.stop(desk.takeover_error(published), now)
 
     def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
-        """Pass journal entries to the desk and return the events that it produces.
+        """Pass journal records to the desk and return the events that it produces.
 
         The paper account receives each order as of the time at which the entry that caused it was committed.
         """
@@ -258,7 +258,7 @@ class Host(Part):
     # One turn
 
     def turn(self, *, is_last: bool = False, may_hold: bool = False) -> None:
-        """Journal the waiting inputs and any clock tick that is due, run the desk on them, and commit.
+        """Journal the waiting inputs and any clock event that is due, run the desk on them, and commit.
 
         `is_last` also saves the snapshots. With `may_hold`, a turn without urgent output leaves its commit to a later
         turn, and inputs from other processes may wait up to `HOLD_S`.

@@ -55,7 +55,7 @@ FOLLOW_S = 0.25
 MAX_RECENT = 20_000
 """Number of recent events that `newest_of` yields of all streams together."""
 MIN_WINDOW, MAX_WINDOW = 2_000, 500_000
-"""Bounds of the journal entries that a follower loads."""
+"""Bounds of the journal records that a follower loads."""
 MAX_SKEW_NS = NS_PER_MIN
 SAVE_EVERY_NS = 3 * NS_PER_HOUR
 """Interval at which the follower of the web UI saves its state."""

@@ -52,7 +52,7 @@ class PartFile(NamedTuple):
     topic: str
     """The topic whose events the file holds, or `MANIFESTS` if the file is a manifest."""
     stream: str
-    """For journal entries other than market data and texts, the input topic that they came from; otherwise empty."""
+    """For journal records other than market data and texts, the input topic that they came from; otherwise empty."""
     segment: int
     """Position at which its segment begins."""
     last: int

@@ -103,10 +103,10 @@ def books_folder() -> Path:
 
 
 def stream_of(kind: type[Event], key: str = "") -> str | None:
-    """Return the name under which journal entries of an event type are indexed in SQLite.
+    """Return the name under which journal records of an event type are indexed in SQLite.
 
     That is `TYPE/KEY` for market data and texts, and the input topic for other inputs. It is None for events that
-    originate in the journal, such as clock ticks.
+    originate in the journal, such as clock events.
     """
     topic = TOPIC_OF[kind]
     return f"{kind.__name__}/{key}" if topic in PUBLIC else None if topic == JOURNAL else topic
@@ -503,7 +503,7 @@ class Store:
     def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[Row]]:
         """Yield the rows of the topic `name` in growing blocks, newest block first, each block oldest row first.
 
-        With `by_stream`, `name` selects journal entries instead; see `stream_of`. For market data or texts, only the
+        With `by_stream`, `name` selects journal records instead; see `stream_of`. For market data or texts, only the
         newest `PAGE` rows are then guaranteed.
         """
         sql = (

@@ -1,4 +1,4 @@
-"""Turns the bytes of a record into headers, an event or journal entries. No bytes make these functions raise.
+"""Turns the bytes of a record into headers, an event or journal records. No bytes make these functions raise.
 
 Whoever may write to a topic chooses every byte of a record, so all readers go through this module. What it skips is
 logged, once per ten seconds with a count; the lake keeps every record.
@@ -59,7 +59,7 @@ def header_of(message: Message, name: str) -> bytes | None:
 
 
 def is_already_journaled(message: Message) -> bool:
-    """Return whether a record is a copy of a journal entry, and a sequencer must therefore skip it."""
+    """Return whether a record is a copy of a journal record, and a sequencer must therefore skip it."""
     return header_of(message, ALREADY_JOURNALED) is not None
 
 
@@ -119,7 +119,7 @@ def entries_of(message: Message) -> list[Event]:
     """Return the entries of a journal record; none if it is not a sequencer's."""
     entries = JournalRecord.of(message).entries()
     if entries is None:
-        report_skipped(message, "a record that is not a journal entry")
+        report_skipped(message, "a record that is not a journal record")
     return entries or []
 
 
@@ -143,5 +143,5 @@ def position_of(message: Message) -> Position | None:
     """
     frame = JournalRecord.of(message).heads()
     if frame is None:
-        report_skipped(message, "a record that is not a journal entry")
+        report_skipped(message, "a record that is not a journal record")
     return None if frame is None else frame[0]

@@ -21,7 +21,7 @@ from quorum.streams.transports.kafka.settings import partition_of
 OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
 ALREADY_JOURNALED = "already_journaled"
-"""Header of a copy of a journal entry, which must not be journaled twice.
+"""Header of a copy of a journal record, which must not be journaled twice.
 
 A restore copies fills back to `fills`, and a strategy copies to `targets` the answers that its sequencer took directly.
 """

@@ -43,7 +43,7 @@ class Problem(NamedTuple):
 
 
 class _Entry(msgspec.Struct, gc=False):
-    """The few fields of a journal entry that are needed here."""
+    """The few fields of a journal record that are needed here."""
 
     type: str
     book: str

@@ -55,7 +55,7 @@ def _notice(event: Event) -> NoticeQueued | None:
             return _about(event, kind, event.severity, event.text)
         case BreakerTripped():
             kind, severity = _KIND_BY_BREAKER.get(event.rule, ("breaker", "warning"))
-            severity = "critical" if event.action == "close" else severity
+            severity = "critical" if event.response == "close" else severity
             return _about(event, kind, severity, _tripped(event), incident=_incident(event))
         case ConfirmationRequested():
             return _about(event, "confirmation", "warning", trade_of(event), expires_at=event.expires_at)
@@ -74,7 +74,7 @@ def _has_an_alert(event: BreakerTripped) -> bool:
 
 def _tripped(event: BreakerTripped) -> str:
     text = f"{event.key}: the {event.rule} breaker tripped{measured(event)}"
-    return f"{text} and {EFFECTS[event.action]}{f': {event.reason}' if event.reason else ''}"
+    return f"{text} and {EFFECTS[event.response]}{f': {event.reason}' if event.reason else ''}"
 
 
 def _incident(event: BreakerTripped | BreakerReset) -> str:

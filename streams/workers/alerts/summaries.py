@@ -23,7 +23,7 @@ from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 from quorum.streams.workers.sequencer.registry import Registry
 
 MARK_DELAY_NS = 10 * NS_PER_S
-"""Time in ns by which an equity sample may be late, because it is taken at the first clock tick after it is due."""
+"""Time in ns by which an equity sample may be late, because it is taken at the first clock event after it is due."""
 
 
 def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: int) -> None:

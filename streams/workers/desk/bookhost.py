@@ -1,4 +1,4 @@
-"""A running book, fed with journal entries, and the journal position that its state reflects."""
+"""A running book, fed with journal records, and the journal position that its state reflects."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorum.replay.commit import this_commit
 from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError, StoppedError
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
@@ -36,7 +36,7 @@ COMPRESSION = 1
 REPEAT_EXIT_NS = 10 * NS_PER_S
 """Time without an answer after which an exit is sent again. The wait then doubles, up to the longest."""
 LONGEST_REPEAT_NS = 60 * NS_PER_S
-Repeatable = OrderRequested | CancelRequested | ActionApplied
+Repeatable = OrderRequested | CancelRequested | CorporateActionApplied
 """The requests that the desk may safely send again.
 
 Write-offs are excluded, because a late repeat could remove a newer position from the book.
@@ -70,7 +70,7 @@ def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) ->
 
 
 def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bool:
-    if isinstance(request, ActionApplied):
+    if isinstance(request, CorporateActionApplied):
         followed = (each.cause for each in entries if isinstance(each, OtherHoldingChanged))
         return request.action != "dividend" and request.id not in followed
     if (holding := desk.holdings.get(request.instrument)) is None:
@@ -98,7 +98,7 @@ class BookHost:
         self.software = this_software()
         """Software that produced the state."""
         self.seq = 0
-        """Last journal entry that the state reflects."""
+        """Last journal record that the state reflects."""
         self.now = 0
         self.orders = 0
         """Number of orders and cancels requested so far."""
@@ -306,7 +306,7 @@ class BookHost:
         decisions.
         """
         reason = (
-            f"{self.software} decided up to journal entry {published.seq:,} and saved its state at entry {self.seq:,};"
+            f"{self.software} decided up to journal record {published.seq:,} and saved its state at entry {self.seq:,};"
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
             " saves its state, then start this one"
         )

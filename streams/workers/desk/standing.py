@@ -37,7 +37,7 @@ def standing_of(host: BookHost, progress: JournalProcessed | None) -> Standing |
 
 def _state(desk: Desk, progress: JournalProcessed) -> State:
     constraints = desk.breakers.constraints
-    commanded = [each.action for each in constraints.values() if each.source == "operator"]
+    commanded = [each.response for each in constraints.values() if each.source == "operator"]
     if "close" in commanded:
         return "closing" if progress.gross_quantity or progress.working_orders else "killed"
     if commanded:
@@ -48,7 +48,7 @@ def _state(desk: Desk, progress: JournalProcessed) -> State:
 
 
 def _is_halted(constraints: Mapping[str, Constraint]) -> bool:
-    return any(each.source == "breaker" and each.action in HALTING for each in constraints.values())
+    return any(each.source == "breaker" and each.response in HALTING for each in constraints.values())
 
 
 def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:

@@ -20,7 +20,7 @@ MOST_NAMED = 20
 
 
 def value_of(desk: Desk) -> BookValue:
-    """Return the book's value as of the desk's last journal entry."""
+    """Return the book's value as of the desk's last journal record."""
     held = [each for each in desk.listed if each.position.quantity]
     watched = [each for each in desk.listed if each.position.quantity or not _is_idle(each)]
     opens = [_opens_at(each, desk.now) for each in watched]

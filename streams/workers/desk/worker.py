@@ -147,7 +147,7 @@ class DeskPartition:
 
         It cannot hide a lost entry, because a book's entries are numbered.
         """
-        letter = refusal(record, "", "record is not a journal entry; who can write to the journal?", time.time_ns())
+        letter = refusal(record, "", "record is not a journal record; who can write to the journal?", time.time_ns())
         self._publisher.send(letter)
         log.critical(
             "journal record is not an entry; check who can write to the journal", extra={"position": letter.position}

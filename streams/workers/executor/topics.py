@@ -106,7 +106,7 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> History:
 
 
 def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmarks:
-    """Return the id of the newest placement, if any, among a book's journal entries in (`after`, `last`]."""
+    """Return the id of the newest placement, if any, among a book's journal records in (`after`, `last`]."""
     heads = (head for each in backwards(kafka, JOURNAL, partition_of(book)) for head in reversed(heads_of(each)))
     own = takewhile(lambda head: head.seq > after, (head for head in heads if head.book == book and head.seq <= last))
     return next(((head.id,) for head in own if head.type == PlacementStarted.__name__), ())

@@ -18,7 +18,7 @@ from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import ActionsFeed
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, FeedError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 
 POLL_S = 30
 CATCH_UP_NS = 4 * NS_PER_DAY
@@ -37,7 +37,7 @@ class Actions:
         self._published: set[str] = set()
         self._read()
 
-    def _read(self) -> list[ActionTaken]:
+    def _read(self) -> list[CorporateActionTaken]:
         path, zone = Path(self._settings.path), self._settings.tz
         settings = Settings(kind="actions", instrument=self._settings.instrument, tz=zone)
         try:
@@ -46,7 +46,8 @@ class Actions:
         except ArchiveError as error:
             raise FeedError(f"feed {self._name}: {error}") from None
         return sorted(
-            (at_local_midnight(ActionTaken(**row), zone) for table in tables for row in table.to_pylist()), key=order_of
+            (at_local_midnight(CorporateActionTaken(**row), zone) for table in tables for row in table.to_pylist()),
+            key=order_of,
         )
 
     def publish(self, sink: Sink) -> None:

@@ -17,7 +17,7 @@ from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, SplitFindi
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.notices import Severity
 from quorum.streams.event_log import EventLog
@@ -163,7 +163,9 @@ class FeedHost(Part):
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
         self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
         self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
-        self._meter = FeedMeter(name, [each for each in feed.streams if each[0] is not ActionTaken])  # they are rare
+        self._meter = FeedMeter(
+            name, [each for each in feed.streams if each[0] is not CorporateActionTaken]
+        )  # they are rare
         self._on_alert = on_alert
         self._publisher = event_log.publisher()
         self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert, check_split)

@@ -32,7 +32,7 @@ class _Reader:
         self._read_for = -1
 
     def _update(self, known: Known, request: VerdictRequested) -> None:
-        """Read on, once for all questions of one journal entry. Decisions come first, so none lacks its text."""
+        """Read on, once for all questions of one journal record. Decisions come first, so none lacks its text."""
         if request.seq <= self._read_for:
             return
         with closing(self._signals), closing(self._journal):

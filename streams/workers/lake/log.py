@@ -65,7 +65,7 @@ class Lacking(NamedTuple):
     def ends_before(self, at: int) -> bool:
         """Return whether the lake's copy of these topics was cut off before the time `at`, in ns.
 
-        That is the case if it lacks a journal entry from before `at`, and has no later one.
+        That is the case if it lacks a journal record from before `at`, and has no later one.
         """
         return any(entry > self.newest_found and entry.at < at for entry in self.entries)
 

@@ -149,7 +149,7 @@ def _check_settings(kafka: Kafka, store: Store, chain: Partition) -> None:
         is_pending = entry.book in processed and entry.seq > processed[entry.book].seq
         if _REQUEST.match(entry.type.encode()) and entry.seq > answered.get(entry.book, entry.seq) and not is_pending:
             raise StoreError(
-                f"{store.where} lacks the change to {entry.book} in journal entry {entry.seq:,}, and executors would"
+                f"{store.where} lacks the change to {entry.book} in journal record {entry.seq:,}, and executors would"
                 f" obey older limits, so only `{BOOKS}` was not restored; leave it empty, and run `quorum books apply"
                 " --edits` or `quorum live` with the files of all books (docs/runbook/lost-topic.md)"
             )

@@ -91,7 +91,7 @@ class StateChoice:
         """Return whether to restore a snapshot or a progress report from the lake. `topic` is one of `CHOSEN`.
 
         A progress report beyond the journal's end is restored: no desk relies on it, and it tells executors that
-        journal entries were lost.
+        journal records were lost.
         """
         if topic != PROGRESS:
             return record.offset not in self._left_out(topic)

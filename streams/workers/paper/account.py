@@ -34,8 +34,8 @@ from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import BookError, KafkaError
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
     CancelRequested,
     FundingPaid,
@@ -53,14 +53,14 @@ from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.progress import part_key, processed
 from quorum.streams.workers.paper.rebuild import exchange_of
 
-Order = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied
+Order = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApplied
 Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
 MAX_UNSEEN_ROWS = 1_000
 """Maximum number of market events buffered while the simulated exchange has no working orders.
 
-Any other kind of journal entry also flushes the buffer to the exchange.
+Any other kind of journal record also flushes the buffer to the exchange.
 """
 COMPRESSION = 1
 PART = "executor"
@@ -157,7 +157,7 @@ class PaperBook:
     # Inputs
 
     def add_entry(self, offset: int, entry: Event) -> None:
-        """Add a journal entry from the record at `offset`. Raises KafkaError if entries are missing."""
+        """Add a journal record from the record at `offset`. Raises KafkaError if entries are missing."""
         newest = self._entries[-1][1].seq if self._entries else self.seq
         if entry.seq <= newest or self.reread_from is not None:
             return
@@ -182,7 +182,7 @@ class PaperBook:
             self._decisions[answer.seq] = offset, answer
 
     def update_progress(self, processed: JournalProcessed | BookHost) -> None:
-        """Note the last journal entry that the desk has processed, and its order count. Older reports are ignored."""
+        """Note the last journal record that the desk has processed, and its order count. Older reports are ignored."""
         if processed.seq > self._desk_seq:
             self._desk_seq, self._desk_orders = processed.seq, processed.orders
 
@@ -209,7 +209,7 @@ class PaperBook:
     # Processing
 
     def advance(self) -> None:
-        """Run the simulated exchange over the journal entries that the desk has processed, with their orders.
+        """Run the simulated exchange over the journal records that the desk has processed, with their orders.
 
         Nothing happens until all those orders have arrived. Raises KafkaError if there are more than the desk reported.
         """
@@ -307,7 +307,7 @@ class PaperBook:
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:
-            if isinstance(order, ActionApplied) and not self._is_real:
+            if isinstance(order, CorporateActionApplied) and not self._is_real:
                 self._queue_answers(self.exchange.on_action(order))
             elif not (self._is_real or isinstance(order, ReleaseRequested)):  # only a real book writes off
                 submit = isinstance(order, OrderRequested)

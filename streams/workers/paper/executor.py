@@ -88,7 +88,7 @@ class PaperExecutor(Part):
         """The accounts by book name."""
         self._topics = {kafka.name(topic): topic for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS)}
         self._new_books: set[str] = set()
-        """Books without a journal entry so far."""
+        """Books without a journal record so far."""
         self._retired: set[str] = set()
         self._next_offsets: dict[str, int] = {}
         self._is_behind = False
@@ -282,7 +282,7 @@ class PaperExecutor(Part):
     def _book_of(self, event: Event, topic: str) -> PaperBook | None:
         """Return the book of a record; None if it has been retired.
 
-        An unknown book is added, since the desk's output may arrive before the book's first journal entry. If that
+        An unknown book is added, since the desk's output may arrive before the book's first journal record. If that
         entry is not the journal's first, the book is an old one that the newest journal record no longer lists.
         """
         name = event.book

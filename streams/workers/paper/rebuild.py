@@ -1,8 +1,8 @@
 """Builds a simulated exchange from a desk's state, for a paper account whose own history is not the journal's.
 
 That happens when the journal is restored from a lake that ends earlier. The book has booked every fill, whichever
-history it came from, so its cash and positions are right. Its resting stops and targets are placed again. All its other
-orders are canceled, after which it requests the exits that it still needs.
+history it came from, so its cash and positions are right. Its resting stops and take-profits are placed again. All its
+other orders are canceled, after which it requests the exits that it still needs.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     """Return a snapshot of a simulated exchange with the desk's cash and positions, and cancel events for orders.
 
     Resting stops and take-profits are placed again, and all other orders are canceled. `requests` are the open orders
-    by id, including any that the desk does not know because their journal entries were lost. `now`, in ns, makes new
+    by id, including any that the desk does not know because their journal records were lost. `now`, in ns, makes new
     ids differ from all that were used before.
     """
     book, accounts = desk.book, desk.accounts

@@ -51,7 +51,7 @@ def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
 def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
     """Build the event that halts a book because records of an input topic were deleted before they were read.
 
-    `seq` is the book's last journal entry, and `at` is that entry's time in ns.
+    `seq` is the book's last journal record, and `at` is that entry's time in ns.
     """
     fields = {"about": "trades", "text": _problem(topic), "advice": _advice(topic)}
     return derived_event(DifferenceFound, book, f"deleted-{topic}", seq, book=book, at=at, **fields)

@@ -1,4 +1,4 @@
-"""Turns accepted inputs into journal entries: numbers them, keeps their time in order, and marks backlogs.
+"""Turns accepted inputs into journal records: numbers them, keeps their time in order, and marks backlogs.
 
 A book's time comes from its journal. After an outage, the missed records come first, each with the time at which it was
 observed. A `BacklogFound` precedes them, because no position may be opened on old prices. Any other input that is late
@@ -23,7 +23,7 @@ _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 
 class Entries:
-    """Assigns sequence numbers and times to new journal entries, by tracking the last entry of each book."""
+    """Assigns sequence numbers and times to new journal records, by tracking the last entry of each book."""
 
     def __init__(self) -> None:
         """Start with empty journals."""
@@ -53,14 +53,14 @@ class Entries:
         return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
 
     def append_clock(self, book: str, now: int, entries: list[Event]) -> None:
-        """Append a clock tick that is later than the previous entry.
+        """Append a clock event that is later than the previous entry.
 
         Its id comes from its time, which must be unique.
         """
         self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, entries)
 
     def end_moment(self, book: str, entries: list[Event]) -> None:
-        """Append to `entries` a clock tick with the time of the book's last entry, so that the desk decides now.
+        """Append to `entries` a clock event with the time of the book's last entry, so that the desk decides now.
 
         The book's time does not advance, because inputs from before the present may still follow.
         """
@@ -68,10 +68,10 @@ class Entries:
         entries.append(self.entry(msgspec.structs.replace(tick, id=f"{tick.id}/{self.seqs[book] + 1}"), book))
 
     def append(self, event: Event, book: str, now: int, entries: list[Event]) -> None:
-        """Append an event to `entries` as the book's next journal entry.
+        """Append an event to `entries` as the book's next journal record.
 
         A `BacklogFound` goes first if the book's time lags far behind `now`, in ns, or if the event is an old price.
-        After a command, a clock tick is inserted, so that it takes effect before the next input even if both have
+        After a command, a clock event is inserted, so that it takes effect before the next input even if both have
         waited through an outage.
         """
         if self._commanded.pop(book, -1) == self.seqs.get(book) and type(event) is not ClockTicked:

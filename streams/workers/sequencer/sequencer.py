@@ -180,7 +180,7 @@ class Sequencer(Part):
         self._written_s = 0.0
         self._meter = SequencerMeter(partition)
         self.entries = 0
-        """Journal entries written since the start."""
+        """Journal records written since the start."""
         self.refused = 0
 
     def turns(self) -> Turns:

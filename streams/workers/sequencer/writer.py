@@ -118,7 +118,7 @@ class Journal(Entries):
     def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
         """Reset the read offset to 0 in each partition of `fills` that has lost records and grown past it again.
 
-        The sign of that is a record before the offset that is newer than its book's last journal entry. Records dated
+        The sign of that is a record before the offset that is newer than its book's last journal record. Records dated
         after `now`, or among the `recalled` identities that `open` returned, do not count. A false alarm books nothing
         twice, because desks recognize repeated fills. Raises KafkaError or KafkaException if reading fails.
         """

@@ -78,7 +78,7 @@ class FollowerProcess:
         log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
 
     def feed(self, entries: Iterable[Event]) -> None:
-        """Pass journal entries to the strategy in the child process."""
+        """Pass journal records to the strategy in the child process."""
         self._call("feed", *map(encode, entries))
 
     def answers(self, now: int) -> list[Event]:

@@ -43,7 +43,7 @@ log = getLogger("quorum.strategy")
 
 
 class Batch(NamedTuple):
-    """Journal entries, and the position in the log from which to read on."""
+    """Journal records, and the position in the log from which to read on."""
 
     entries: Sequence[Event]
     end: int
@@ -164,7 +164,7 @@ class HostedBook:
 
 
 class Followers:
-    """Feeds new journal entries to the strategies of some books, and publishes their answers."""
+    """Feeds new journal records to the strategies of some books, and publishes their answers."""
 
     def __init__(
         self, strategy_log: StrategyLog, clock: Callable[[], int], start: Callable[[str], Follower | FollowerProcess]
@@ -222,7 +222,7 @@ class Followers:
         for name, batch in by_book(self._log.read(min(book.position for book in behind))):
             book = self.books.get(name) if name in names else None
             if book and not book.follower.has_ended and not book.feed(batch):
-                log.critical("strategy stopped: journal entries are missing", extra={"book": name})
+                log.critical("strategy stopped: journal records are missing", extra={"book": name})
                 self.drop(name)
             if names <= self.dropped:
                 return

@@ -10,8 +10,8 @@ from quorum import LONG, Want
 from quorum.agents.breakers.windows import SLOTS, highest, remember
 from quorum.agents.state.trading import Peaks
 from quorum.market.frame import QUOTE
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from tests.support.agents.backtested.runs import (
     BY,
@@ -29,7 +29,7 @@ from tests.support.agents.backtested.runs import (
 )
 from tests.support.simulation.hostile import Row
 
-FAST_MOVE = {"max_move_pct": 5, "actions": {"fast_move": "stop"}}
+FAST_MOVE = {"max_move_pct": 5, "responses": {"fast_move": "stop"}}
 
 
 def trips(done: Replayed) -> list[tuple[int, str, float]]:
@@ -51,7 +51,7 @@ def test_a_fall_trips_only_if_it_lies_within_the_window() -> None:
 
 
 def test_a_split_is_no_move() -> None:
-    split = event(ActionTaken, 2, "A/USD@x", action="split", per_share=2.0)
+    split = event(CorporateActionTaken, 2, "A/USD@x", action="split", per_share=2.0)
     book = daily_book(breakers=FAST_MOVE | {"move_window_min": 1_440, "flash_move_pct": 5})
     done = replayed(book, scripted(), days(100, 100, 50, 45), [split])
     assert trips(done) == [(at(4), "fast_move", 10), (at(4), "flash_move", 10)]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from quorum import FLAT, LONG, SHORT, Bar, Want, rule
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.series.define import Position, position
 from tests.support.agents.backtested.runs import (
@@ -47,7 +47,7 @@ def test_a_stop_in_percent_counts_from_the_average_price_after_an_add_at_the_mar
 
 
 def test_a_take_profit_in_percent_counts_from_the_average_price_after_an_add_at_the_market() -> None:
-    script = scripted(Want(0.5, target_pct=10), *[Want(1, target_pct=10)] * 3)
+    script = scripted(Want(0.5, take_profit_pct=10), *[Want(1, take_profit_pct=10)] * 3)
     done = replayed(daily_book(risk=HUNDRED), script, days(100, (100, 100, 80, 80), 80, (80, 105, 80, 105)))
     assert trades(done) == [(50, 100), (50, 80), (-50, 99), (-50, 99)]
 
@@ -77,7 +77,7 @@ def test_a_roll_hands_on_the_goal_whatever_the_names(near: str) -> None:
 def test_a_ladder_that_is_repeated_after_a_split_keeps_its_add() -> None:
     script, split = scripted(*[[Want(0.5), Want(1, limit=90)]] * 6), {"action": "split", "per_share": 2.0}
     market = days(100, 100, 50, (50, 50, 44, 46), 46, 46)
-    done = replayed(daily_book(), script, market, [event(ActionTaken, 2, "A/USD@x", **split)])
+    done = replayed(daily_book(), script, market, [event(CorporateActionTaken, 2, "A/USD@x", **split)])
     assert trades(done) == [(50, 100), (100, 45)]
 
 

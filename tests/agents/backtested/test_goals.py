@@ -11,7 +11,7 @@ from quorum import FLAT, LONG, SHORT, Bar, Want, rule
 from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.code import Code
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.series.define import Position, position
@@ -54,7 +54,7 @@ def test_a_trailing_stop_follows_the_closes_and_never_retreats() -> None:
 
 def test_a_new_signal_does_not_inherit_the_take_profit_of_a_position_that_is_half_closed() -> None:
     market = [*days(100, 100), *days(None, None, 100, volume=500), *days(*[None] * 3, 120, 120, 120)]
-    done = replayed(daily_book(venue={"max_volume_pct": 10}), scripted(Want(LONG, target=110), FLAT, LONG), market)
+    done = replayed(daily_book(venue={"max_volume_pct": 10}), scripted(Want(LONG, take_profit=110), FLAT, LONG), market)
     assert trades(done) == [(100, 100), (-50, 100), (-50, 120), (84, 120)]
 
 
@@ -120,7 +120,7 @@ def test_a_roll_carries_the_quantity_and_the_distance_of_the_stop_to_the_next_co
 def test_a_split_restates_the_position_and_its_orders_without_a_new_one() -> None:
     ladder, split = [Want(0.5, stop=80), Want(1, limit=90)], {"action": "split", "per_share": 2.0}
     market = days(100, 100, 50, (50, 50, 44, 44), (44, 44, 30, 30))
-    done = replayed(daily_book(), scripted(ladder), market, [event(ActionTaken, 2, "A/USD@x", **split)])
+    done = replayed(daily_book(), scripted(ladder), market, [event(CorporateActionTaken, 2, "A/USD@x", **split)])
     assert trades(done) == [(50, 100), (100, 45), (-100, 40), (-100, 40)]
     assert {each.observed_at for each in done.of(OrderRequested)} == {at(1)}
 

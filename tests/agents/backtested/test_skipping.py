@@ -23,7 +23,7 @@ BREAKERS: dict[str, dict[str, object]] = {
     "none": {},
     "drawdown": {"max_drawdown_pct": 0.05, "resets": {"drawdown": "cooldown"}},
     "rolling_loss": {"max_rolling_loss_pct": 0.05, "max_daily_loss_pct": 0.1},
-    "fast_move": {"max_move_pct": 1.3, "move_window_min": 20, "actions": {"fast_move": "stop"}},
+    "fast_move": {"max_move_pct": 1.3, "move_window_min": 20, "responses": {"fast_move": "stop"}},
     "spread": {"max_spread_bps": 12},
 }
 

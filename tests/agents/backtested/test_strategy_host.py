@@ -88,10 +88,12 @@ def test_random_targets_never_double_a_position_and_the_journal_alone_gives_the_
     @rule
     def dice(bar: Bar, last: float) -> object:
         if bar.time * 1e9 > at(280):
-            return Want(LONG, stop=1, target=1_000)
+            return Want(LONG, stop=1, take_profit=1_000)
         side = random.choice([-1, 1])
         ladder = [Want(side / 2, stop_pct=3), Want(side, limit=bar.close - side)]
-        return random.choice([None, FLAT, side, side / 2, ladder, Want(side, trigger=bar.close + side, target_pct=2)])
+        return random.choice(
+            [None, FLAT, side, side / 2, ladder, Want(side, trigger=bar.close + side, take_profit_pct=2)]
+        )
 
     market = days(*((100, 104, 96, random.randint(97, 103)) for _ in range(300)), volume=(300, 900, 1e9)[seed % 3])
     done = replayed(daily_book(risk={"order_quantity": 100}, venue={"latency_ms": latency_ms}), dice, market)

@@ -161,7 +161,7 @@ def test_a_flash_move_at_the_end_of_a_halt_extends_it() -> None:
 
 @pytest.mark.parametrize(("close", "trips"), [(93.0, 1), (96.5, 0)])
 def test_with_daily_bars_each_day_has_its_own_loss(close: float, trips: int) -> None:
-    """A daily bar arrives at midnight, before the clock tick that ends the day and resets the breaker."""
+    """A daily bar arrives at midnight, before the clock event that ends the day and resets the breaker."""
     scene = breaker_scene(max_daily_loss_pct=1.0)
     trade_at(scene, 2, "long", 100.0)
     scene.send(clock(DAY))
@@ -335,7 +335,7 @@ def test_breakers_trip_at_the_first_price_beyond_their_limit(moves: list[float],
 def test_extreme_prices_neither_stop_a_book_nor_cause_unreadable_events(end: float) -> None:
     """A price of 1e300 after one of 1e-300 caused an infinite move, which no log can contain."""
     lowest, highest = MIN_PRICE / end, MAX_PRICE * end
-    strategy = {"rule": "ema_cross", "stop_atr": 50.0, "target_atr": 99.0}
+    strategy = {"rule": "ema_cross", "stop_atr": 50.0, "take_profit_atr": 99.0}
     scene = Scene(make_book([BTC], models=0, breakers={"flash_move_pct": 20.0}, strategy=strategy))
     answers = scene.market([lowest, highest, lowest, 1.0, highest, highest, 1e-12, 1e7, lowest] * 20)
     assert {"BreakerTripped", "TradeProposed"} <= set(kinds(answers))

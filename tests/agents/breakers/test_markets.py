@@ -22,7 +22,7 @@ def test_a_contract_that_is_not_yet_current_may_be_silent() -> None:
 
 @pytest.mark.parametrize(("action", "severity"), [("close", "critical"), ("stop", "warning"), ("alert", "warning")])
 def test_the_worst_breach_of_a_moment_is_reported_and_is_critical_if_it_closes(action: str, severity: str) -> None:
-    stage = Stage(max_spread_bps=50, actions={"spread": action})
+    stage = Stage(max_spread_bps=50, responses={"spread": action})
     answers = stage.moment(quote(2, 99.0, 101.0, 1), quote(2, 99.5, 100.5, 2))
     assert only(BreakerTripped, answers).value == 200
     assert only(AlertRaised, answers).severity == severity
@@ -33,7 +33,7 @@ def test_the_worst_breach_of_a_moment_is_reported_and_is_critical_if_it_closes(a
 def test_only_a_breaker_that_closes_outlasts_its_cooldown_while_a_position_is_open(
     side: str, action: str, *, is_extended: bool
 ) -> None:
-    stage = Stage(flash_move_pct=5, actions={"flash_move": action})
+    stage = Stage(flash_move_pct=5, responses={"flash_move": action})
     stage.send(filled(stage.order(1, side), 100), bar(2, 94.0))
     answers = stage.send(clock(12))
     assert [trip.until for trip in all_of(BreakerTripped, answers)] == [at(22)] * is_extended

@@ -20,7 +20,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, SeriesPublished
 from quorum.schemas.events.parts import CandlesPart, ValuePart
@@ -110,7 +110,7 @@ def test_history_gives_the_candles_that_running_would_have(early: int) -> None:
 
 
 def test_a_split_is_no_crash() -> None:
-    split = make_input(ActionTaken, 1.5, BTC, action="split", per_share=4.0)
+    split = make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=4.0)
     hours, minutes = parts(CandlesPart, ask(after(prompted(), bar(1, 400.0), split, bar(2, 101.0)), 15))
     assert (minutes.close, minutes.volume, hours.high) == ((100.0, 101.0), (4.0, 1.0), (101.0,))
 

@@ -1,4 +1,4 @@
-"""An implausible stop or target from one model does not affect those of the others."""
+"""An implausible stop or take-profit from one model does not affect those of the others."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ PRIVATE = set(get_args(Call)) - {"public"}
 
 def close(case: Case, role: str) -> None:
     target = {"order_type": "take_profit", "trigger_price": D(99), "protects": "entry"}
-    case.exit("close", role=role, **target if role == "target" else {})
+    case.exit("close", role=role, **target if role == "take_profit" else {})
 
 
 def assert_closes(case: Case, left: int = 0) -> None:
@@ -36,7 +36,7 @@ def assert_closes(case: Case, left: int = 0) -> None:
 
 
 @pytest.mark.parametrize(("kind", "coins"), [("margin", 0), ("spot", 0), ("spot", 5)])
-@pytest.mark.parametrize("role", ["exit", "target"])
+@pytest.mark.parametrize("role", ["exit", "take_profit"])
 def test_a_stop_that_makes_room_returns_at_once(kind: str, coins: int, role: str) -> None:
     case = Case(kind, coins, other_holdings={BTC: D(coins)}).long()
     tries = fail(case, "busy")
@@ -109,7 +109,7 @@ def ration(case: Case, *calls: str, every_s: int = 1) -> None:
 
 
 @kinds
-@pytest.mark.parametrize("role", ["exit", "target"])
+@pytest.mark.parametrize("role", ["exit", "take_profit"])
 @pytest.mark.parametrize("every_s", [2, 5, 8])
 def test_a_position_closes_although_each_cancel_uses_up_the_rate_limit(kind: str, role: str, every_s: int) -> None:
     case = Case(kind).long()

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Kill
 from quorum.agents.executor.state import Inventory
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
@@ -44,7 +44,7 @@ class Stock(World):
         if owners:
             engine.trade_manually(AAA, "buy" if owners > 0 else "sell", D(abs(owners)))
         side, stop, target = ("long", 90.0, 130.0) if shares > 0 else ("short", 110.0, 70.0)
-        self.want(side, max_quantity=D(abs(shares)), stop_price=stop, target_price=target)
+        self.want(side, max_quantity=D(abs(shares)), stop_price=stop, take_profit_price=target)
         self.run(15)
         assert self.position() == shares
 
@@ -70,7 +70,9 @@ class Stock(World):
             self.tell(TradeTicked, AAA, price=float(price), size=1.0)
 
     def book_late(self, ratio: str) -> None:
-        self.tell(ActionTaken, AAA, self.engine.clock() - self.split_at, action="split", per_share=float(ratio))
+        self.tell(
+            CorporateActionTaken, AAA, self.engine.clock() - self.split_at, action="split", per_share=float(ratio)
+        )
         self.run(40, 2)
 
     def position(self) -> Decimal | int:
@@ -164,7 +166,7 @@ def test_a_listed_split_restates_the_stop_even_after_the_halt(
 ) -> None:
     case = Stock(broker, shares, owners)
     if not is_late:
-        case.tell(ActionTaken, AAA, action="split", per_share=float(ratio))
+        case.tell(CorporateActionTaken, AAA, action="split", per_share=float(ratio))
         case.run(4, 2)
     case.split(ratio, stop, step)
     held = case.engine.position(AAA)

@@ -51,7 +51,7 @@ def test_a_stop_without_an_answer_is_not_waited_for(kind: str, fault: Any) -> No
 def test_a_target_cancels_the_rest_of_its_entry(kind: str) -> None:
     case = Case(kind)
     case.stop()
-    case.exit("target", role="target", order_type="take_profit", trigger_price=D(110), protects="entry")
+    case.exit("take_profit", role="take_profit", order_type="take_profit", trigger_price=D(110), protects="entry")
     case.order(limit_price=D(99))
     case.move(99, "1")
     assert len(case.stops()) == (2 if "OCO" in kind else 1)
@@ -158,7 +158,7 @@ def test_an_entry_is_canceled_beyond_its_stop_cut_to_its_notional_and_expired_on
     case.order("large", max_notional=D(150))
     case.order("resting", limit_price=D(95), expires_at=case.engine.clock() + 3 * NS_PER_S)
     case.run(3)
-    assert case.last() == "OrderCanceled the price has passed its stop or target"
+    assert case.last() == "OrderCanceled the price has passed its stop or take-profit"
     assert (case.held(), case.last("large")) == (
         D("1.497"),
         "OrderCanceled the rest would exceed max_notional or the balance",
@@ -187,7 +187,7 @@ def test_limits_survive_a_restart_and_let_exits_pass(limit: str, value: Any) -> 
 @pytest.mark.parametrize("price", [89, 150])
 def test_a_trade_that_is_booked_days_later_does_not_count_for_todays_loss(price: int) -> None:
     case = Case("spot with OCO", max_daily_loss=10)
-    case.exit("target", role="target", order_type="take_profit", trigger_price=D(150), protects="entry")
+    case.exit("take_profit", role="take_profit", order_type="take_profit", trigger_price=D(150), protects="entry")
     case.long().driver = None
     case.move(price)
     case.advance(3 * 86_400)

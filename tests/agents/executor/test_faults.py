@@ -73,7 +73,7 @@ def change_last_order(world: World, **fields: Any) -> None:
 
 @pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed"])
 def test_a_stop_entry_and_a_limit_exit_without_an_answer_trade_once(rig: Rig, world: World, fault: Fault) -> None:
-    world.want("long", max_quantity=Decimal(2), stop_price=4900.0, target_price=5200.0)
+    world.want("long", max_quantity=Decimal(2), stop_price=4900.0, take_profit_price=5200.0)
     change_last_order(world, order_type="stop", trigger_price=Decimal(5010), expires_at=0)
     assert not rig.engine.orders
     rig.faults.inject(fault, "place")

@@ -15,7 +15,7 @@ from quorum.connectors.venues.credentials import Credentials, signing_secret
 from quorum.schemas.base import Event
 from quorum.schemas.codec import UPCASTERS, encode
 from quorum.schemas.errors import KafkaError, SecretError
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
     REMOVED,
     CancelRequested,
@@ -56,7 +56,9 @@ COPIES: dict[str, Callable[[Case], Event]] = {
     "lower stop": lambda c: copy(c, c.orders[0], trigger_price=Decimal(10)),
     "cancel of the stop": lambda c: copy(c, sparse(CancelRequested), order="stop", reason=REMOVED),
     "write-off": lambda c: copy(c, sparse(ReleaseRequested)),
-    "split": lambda c: copy(c, sparse(ActionApplied), action="split", new_shares=4, old_shares=1, held=Decimal(2)),
+    "split": lambda c: copy(
+        c, sparse(CorporateActionApplied), action="split", new_shares=4, old_shares=1, held=Decimal(2)
+    ),
 }
 ATTACKS: dict[str, Callable[[Case], Event]] = {
     **COPIES,

@@ -25,7 +25,7 @@ def stop_entry(case: Case, name: str = "entry", at: int = 105, **fields: Any) ->
 
 
 def target(case: Case, name: str, at: int, **fields: Any) -> None:
-    case.exit(name, role="target", order_type="take_profit", trigger_price=D(at), protects="entry", **fields)
+    case.exit(name, role="take_profit", order_type="take_profit", trigger_price=D(at), protects="entry", **fields)
 
 
 @every_kind
@@ -132,7 +132,7 @@ def test_a_target_and_a_stop_move_away_from_the_market(kind: str) -> None:
     case = Case(kind)
     target(case, "old", 105)
     case.long()
-    target(case, "new", 110, replaces="old", exit_kind="rule_target")
+    target(case, "new", 110, replaces="old", exit_kind="rule_take_profit")
     case.exit("wide", role="stop", order_type="stop", trigger_price=D(80), protects="entry", replaces="stop")
     assert case.last("new") == case.last("wide") == "OrderAccepted"
     case.cancel("old")
@@ -167,7 +167,7 @@ def test_sessions_with_ladders_keep_every_invariant() -> None:
         except AssertionError as error:
             pytest.fail(f"{error}; see `python -m benchmarks.executor --ladders --first {seed} --seeds 1`")
         counts += session.counts
-    assert all(counts[name] for name in ("stop entries", "limit_exit", "rule_stop", "rule_target", "adds"))
+    assert all(counts[name] for name in ("stop entries", "limit_exit", "rule_stop", "rule_take_profit", "adds"))
 
 
 @pytest.mark.parametrize("halt", [Pause, Kill])
@@ -184,14 +184,14 @@ def test_a_halt_withdraws_entries_without_waiting_for_the_desk(halt: type[Halt])
     assert case.held() == 2
 
 
-@pytest.mark.parametrize("closer", ["target", "market", "limit", "limit before the add"])
+@pytest.mark.parametrize("closer", ["take_profit", "market", "limit", "limit before the add"])
 def test_a_resting_add_makes_way_for_an_exit_in_a_one_sided_market(closer: str) -> None:
     case = Case("margin").able(locks_position=True, is_one_sided=True)
     case.order()
     if closer == "limit before the add":
         case.exit(limit_price=D(102))
     case.order("add", limit_price=D(95))
-    if closer == "target":
+    if closer == "take_profit":
         target(case, "exit", 102)
     elif closer == "limit":
         case.exit(limit_price=D(102))
@@ -225,7 +225,7 @@ def test_the_last_purchase_of_a_fully_invested_account_is_cut_to_its_balance(res
 @pytest.mark.parametrize(("terms", "answer"), [({}, "OrderCanceled"), ({"limit_price": D(95)}, "OrderAccepted")])
 def test_an_entry_that_would_pay_its_target_is_not_sent(terms: dict[str, Any], answer: str) -> None:
     case = Case()
-    target(case, "target", 99)
+    target(case, "take_profit", 99)
     case.order(**terms)
     assert case.last().split()[0] == answer
 
@@ -235,7 +235,7 @@ def test_a_quote_outside_the_sessions_triggers_nothing() -> None:
     book = make_book([{"id": BTC, "calendar": "day"}], 0, calendars={"day": {"sessions": ["00:02-16:00"]}})
     assert case.driver
     [case.driver.state.instruments[BTC].calendar] = calendars(book)
-    target(case, "target", 110)
+    target(case, "take_profit", 110)
     case.move(120)
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
     case.run(120)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from quorum.agents.executor import log
 from quorum.agents.executor.reconcile import KEEP_STOP
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
 from quorum.streams.workers.desk.bookhost import BookHost, unanswered
@@ -331,8 +331,8 @@ def test_a_repeat_with_an_earlier_time_does_not_replace_the_order_that_was_execu
 
 def test_a_lost_split_is_repeated_until_the_executor_has_followed_it() -> None:
     case = long()
-    case.tell(ActionTaken, BTC, action="dividend", per_share=0.01)
-    case.tell(ActionTaken, BTC, action="split", per_share=4.0)
+    case.tell(CorporateActionTaken, BTC, action="dividend", per_share=0.01)
+    case.tell(CorporateActionTaken, BTC, action="split", per_share=4.0)
     repeat(lose(case))
     case.run(5)
     case.transfer("BTC", 6)
@@ -345,7 +345,7 @@ def test_a_lost_split_is_repeated_until_the_executor_has_followed_it() -> None:
 def test_a_desk_keeps_a_request_in_its_snapshot_until_the_answer() -> None:
     case = Case()
     host, successor = BookHost("book", case.desk.book), BookHost("book")
-    host.feed([ActionTaken(**case.envelope("split"), action="split", per_share=4.0)])
+    host.feed([CorporateActionTaken(**case.envelope("split"), action="split", per_share=4.0)])
     assert successor.restore(host.saved())
     [split] = successor.unanswered
     answer = OtherHoldingChanged(**case.envelope("followed"), cause=split.id, quantity=Decimal(0), reason="action")

@@ -65,7 +65,9 @@ class Adding(Case):
     """A rule buys `quantity` in eighths, each with its own stop. A bar's volume tells it how many to hold."""
 
     def __init__(self, kind: str = "spot", style: str = "", fee_in: str = "quote", quantity: str = "0.016") -> None:
-        rule = rule_file("return Want(bar.volume / 800, stop=49_000, target=51_000) if bar.volume >= 100 else last")
+        rule = rule_file(
+            "return Want(bar.volume / 800, stop=49_000, take_profit=51_000) if bar.volume >= 100 else last"
+        )
         book: dict[str, Any] = {"strategy": {"rule": rule}, "features": {"bar_s": 5}}
         super().__init__(kind, style, fee_in, risk={"order_quantity": quantity}, **book)
         self.run(2)  # to the end of a bar

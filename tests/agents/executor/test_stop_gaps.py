@@ -126,7 +126,7 @@ def test_a_broker_gets_a_delayed_stop_again_only_from_the_process_that_sent_it(n
     with RIGS[name]() as rig:
         world = World(rig.engine, rig.venue, rig.wait)
         world.run(1)
-        world.want("long", max_quantity=D(2), stop_price=4900.0, limit_price=4950.0, target_price=5200.0)
+        world.want("long", max_quantity=D(2), stop_price=4900.0, limit_price=4950.0, take_profit_price=5200.0)
         world.run(1)
         rig.move(4940)
         rig.faults.inject("delayed", "place")
@@ -290,7 +290,7 @@ def test_the_stop_returns_beside_a_lost_target_unless_it_could_close_another_ent
     case = Case("perpetual").long()
     if lots == 2:
         case.order("second")
-    case.exit("target", role="target", order_type="take_profit", trigger_price=D(110), protects="entry")
+    case.exit("take_profit", role="take_profit", order_type="take_profit", trigger_price=D(110), protects="entry")
     case.faults.inject("lost_before", "place")
     case.engine.set_price(BTC, D(111))
     case.run(5)

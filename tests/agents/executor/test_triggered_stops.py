@@ -55,12 +55,12 @@ def test_a_triggered_stop_returns_with_the_price(kind: str, how: str, restarts: 
 
 @kinds
 @failures
-@pytest.mark.parametrize("role", ["exit", "target"])
+@pytest.mark.parametrize("role", ["exit", "take_profit"])
 def test_the_stop_rests_between_the_tries_of_an_exit_or_a_target(kind: str, how: str, role: str) -> None:
     case = Case(kind).long()
     fail(case, how)
     target = {"order_type": "take_profit", "trigger_price": D(99), "protects": "entry"}
-    case.exit("close", role=role, **target if role == "target" else {})
+    case.exit("close", role=role, **target if role == "take_profit" else {})
     case.run(20)
     assert seconds_with_stop(case, 120) >= 90
 

@@ -14,17 +14,17 @@ from tests.support.agents.mirrored import Mirrored, both_sides, trim
 from tests.support.agents.stating import leg
 
 pytestmark = both_sides
-BY_THE_BOOK = {"strategy": {"target_atr": 4}, "exits": {"take_profit_pct": 10}}
+BY_THE_BOOK = {"strategy": {"take_profit_atr": 4}, "exits": {"take_profit_pct": 10}}
 
 
 @pytest.mark.parametrize(
     ("settings", "levels", "orders"),
     [
-        ({}, {"stop": 90.007, "take_profit": 110.003}, {"stop at 90", "target at 110.01"}),
+        ({}, {"stop": 90.007, "take_profit": 110.003}, {"stop at 90", "take_profit at 110.01"}),
         ({"exits": {"stop_pct": 5}}, {"stop": 90}, {"stop at 95"}),
         ({"exits": {"stop_pct": 5}}, {"stop": 97}, {"stop at 97"}),
-        (BY_THE_BOOK, {}, {"target at 108"}),
-        (BY_THE_BOOK, {"take_profit_pct": 20}, {"target at 120"}),
+        (BY_THE_BOOK, {}, {"take_profit at 108"}),
+        (BY_THE_BOOK, {"take_profit_pct": 20}, {"take_profit at 120"}),
         (BY_THE_BOOK, {"take_profit": 0}, set()),
     ],
 )
@@ -41,7 +41,7 @@ def test_an_entry_gets_the_nearest_stop_and_the_rules_take_profit_before_the_boo
     [(leg(0.5), 80), (leg(0.5, 96), 76), (leg(0.5, 104), 80), (leg(0.5, trigger=104), 84), (leg(0.5, trigger=96), 80)],
 )
 def test_a_later_step_shares_the_levels_at_the_expected_price_of_the_first(side: int, first: Leg, stop: int) -> None:
-    book = Mirrored(side, strategy={"stop_atr": 10, "target_atr": 20})
+    book = Mirrored(side, strategy={"stop_atr": 10, "take_profit_atr": 20})
     book.want(first, leg(1, trigger=110))
     assert book.levels_of(110) == (stop, stop + 60)
 
@@ -73,11 +73,11 @@ def test_an_add_shares_the_positions_levels_unless_its_own_must_apply(
 @pytest.mark.parametrize(
     ("levels", "orders"),
     [
-        ({"stop": 95.007}, {"stop at 95", "target at 120"}),
-        ({"stop_pct": 3}, {"stop at 97", "target at 120"}),
-        ({"stop": 0}, {"target at 120"}),
-        ({"take_profit": 110.003}, {"stop at 90", "target at 110.01"}),
-        ({"take_profit_pct": 7}, {"stop at 90", "target at 107"}),
+        ({"stop": 95.007}, {"stop at 95", "take_profit at 120"}),
+        ({"stop_pct": 3}, {"stop at 97", "take_profit at 120"}),
+        ({"stop": 0}, {"take_profit at 120"}),
+        ({"take_profit": 110.003}, {"stop at 90", "take_profit at 110.01"}),
+        ({"take_profit_pct": 7}, {"stop at 90", "take_profit at 107"}),
         ({"take_profit": 0}, {"stop at 90"}),
     ],
 )
@@ -136,4 +136,4 @@ def test_a_vote_sets_the_take_profit_and_a_nearer_stop(side: int, stop: float, p
     levels = {"stop_price": book.mirror(stop), "target_price": book.mirror(110.003)}
     book.play(vote(4, "BUY" if side > 0 else "SELL", BTC, 1.0, **levels))
     book.fill("entry")
-    assert book.orders() == {f"stop at {placed}", "target at 110.01"}
+    assert book.orders() == {f"stop at {placed}", "take_profit at 110.01"}

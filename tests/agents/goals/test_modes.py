@@ -219,7 +219,7 @@ def test_a_question_without_consensus_neither_drops_nor_renews_the_bias(bias_ttl
 
 
 def levels_of(approval: TradeApproved) -> tuple[float | None, ...]:
-    levels = approval.stop_price, approval.stop_distance, approval.target_price, approval.target_distance
+    levels = approval.stop_price, approval.stop_distance, approval.take_profit_price, approval.take_profit_distance
     return tuple(None if each is None else float(each) for each in levels)
 
 
@@ -240,13 +240,13 @@ def levels_of(approval: TradeApproved) -> tuple[float | None, ...]:
 def test_missing_or_unusable_vote_levels_fall_back_to_atr_distances(
     action: str, given: dict[str, Any], stop_price: float | None, target_price: float | None
 ) -> None:
-    scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0, "target_atr": 3.0})
+    scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0, "take_profit_atr": 3.0})
     scene.market(RISING)
     approval = only(TradeApproved, scene.send(vote(4, action, **given)))
     atr = scene.desk.holdings[BTC].market.atr
     assert atr > 0.0
-    stop_distance, target_distance = None if stop_price else 2.0 * atr, None if target_price else 3.0 * atr
-    assert levels_of(approval) == (stop_price, stop_distance, target_price, target_distance)
+    stop_distance, take_profit_distance = None if stop_price else 2.0 * atr, None if target_price else 3.0 * atr
+    assert levels_of(approval) == (stop_price, stop_distance, target_price, take_profit_distance)
 
 
 def test_an_entry_past_its_stop_is_rejected_if_the_book_sets_no_other() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import DECLINED, NO_CASH, PASSED, OrderRole, PositionAdjusted
 from quorum.schemas.events.targets import Leg, Unit
@@ -27,7 +27,8 @@ def endings(book: Mirrored) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("role", "price", "why"), [("stop", 90, "its stop"), ("target", 120, "take-profit"), ("exit", 110, "limit exit")]
+    ("role", "price", "why"),
+    [("stop", 90, "its stop"), ("take_profit", 120, "take-profit"), ("exit", 110, "limit exit")],
 )
 def test_what_closes_a_position_ends_its_ladder_and_is_logged(side: int, role: OrderRole, price: int, why: str) -> None:
     book = Mirrored(side)
@@ -234,7 +235,7 @@ def test_levels_in_percent_follow_the_average_price_after_an_add(side: int) -> N
     book.fill("entry", book.mirror(104))
     stop = book.mirror(102 - side * 10.2)
     take_profit = book.mirror(102 + side * 20.4)
-    assert book.orders() == {f"stop at {stop:g}", f"target at {take_profit:g}"}
+    assert book.orders() == {f"stop at {stop:g}", f"take_profit at {take_profit:g}"}
 
 
 @pytest.mark.parametrize("first", [leg(0.5), leg(0.5, stop=80)])
@@ -257,7 +258,7 @@ def test_a_signal_that_has_recalled_an_exit_gets_its_own_entry_if_the_old_stop_f
 def test_a_position_that_a_reverse_split_pays_out_is_not_entered_again(side: int) -> None:
     book = Mirrored(side)
     book.hold(leg(0.05))
-    book.play(make_input(ActionTaken, 4, BTC, action="split", per_share=0.001))
+    book.play(make_input(CorporateActionTaken, 4, BTC, action="split", per_share=0.001))
     book.close(book.mirror(100_000))
     assert not book.orders()
     assert ["was closed" in reason for reason in endings(book)] == [True]

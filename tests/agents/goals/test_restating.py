@@ -6,7 +6,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from tests.support.agents.builders import BTC, make_input
 from tests.support.agents.mirrored import Mirrored, both_sides, trim
 from tests.support.agents.stating import leg
@@ -15,7 +15,7 @@ from tests.support.agents.stating import leg
 def test_a_split_restates_a_ladder_and_the_levels_that_its_steps_will_set() -> None:
     book = Mirrored(1)
     book.hold(leg(0.5, stop=80), leg(0.8, 90, take_profit=130), leg(1, trigger=110), trim(0.2, 120, stop=84))
-    book.play(make_input(ActionTaken, 4, BTC, action="split", per_share=2.0))
+    book.play(make_input(CorporateActionTaken, 4, BTC, action="split", per_share=2.0))
     book.close(50)
     assert book.orders("entry", "exit", "stop") == {"entry 6 at 45", "entry 4 at 55", "exit 6 at 60", "stop at 40"}
     book.fill("exit", 60)
@@ -25,7 +25,7 @@ def test_a_split_restates_a_ladder_and_the_levels_that_its_steps_will_set() -> N
 def test_a_stop_trails_by_the_atr_of_the_new_shares() -> None:
     book = Mirrored(1, exits={"stop_pct": 20, "trail_atr": 5, "trail_after_atr": 2})
     book.hold(leg(1, stop=90))
-    book.play(make_input(ActionTaken, 4, BTC, action="split", per_share=2.0))
+    book.play(make_input(CorporateActionTaken, 4, BTC, action="split", per_share=2.0))
     book.close(51.99)
     assert book.orders() == {"stop at 45"}
     book.close(52)

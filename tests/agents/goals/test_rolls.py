@@ -34,9 +34,9 @@ def test_a_roll_keeps_the_value_of_a_ladder_and_moves_its_prices_by_the_spread(
     book = closing(side, leg(1, stop=90, take_profit=120), trim(0.4, 110, stop=99), multiplier=multiplier)
     book.fill("exit")
     book.fill("entry", 103)
-    assert book.orders() == {"stop at 93", "target at 123", f"exit {6 * times} at 113"}
+    assert book.orders() == {"stop at 93", "take_profit at 123", f"exit {6 * times} at 113"}
     book.fill("exit", 113)
-    assert book.orders() == {"stop at 102", "target at 123"}
+    assert book.orders() == {"stop at 102", "take_profit at 123"}
 
 
 def test_a_stop_in_percent_counts_from_the_first_entry_plus_the_spread(side: int) -> None:

@@ -143,7 +143,7 @@ def test_a_fill_that_trips_a_breaker_ends_the_entry() -> None:
 
 def test_new_settings_without_a_style_send_the_entry_at_once() -> None:
     scene, orders = started("post_only")
-    scene.send(rejected(orders["entry"]), canceled(orders["stop"]), canceled(orders["target"]))
+    scene.send(rejected(orders["entry"]), canceled(orders["stop"]), canceled(orders["take_profit"]))
     book = replace(scene.desk.book, execution=ExecutionSettings(), instruments=scene.desk.book.instruments[::-1])
     approval = only(TradeApproved, scene.change(book))
     assert (approval.instrument, approval.style, approval.limit_price) == (BTC, "", None)

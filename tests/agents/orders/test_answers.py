@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import NO_CASH, OrderRequested
 from tests.support.agents.answers import accepted, canceled, expired, filled, rejected, wants
@@ -78,17 +78,17 @@ def test_a_stop_closes_its_own_lot_and_an_exit_the_other(side: int, hit: int, qu
 def test_levels_in_percent_count_from_the_first_fill(side: str, stop: int, profit: int) -> None:
     scene = order_scene(breakers={"max_slippage_bps": 2000})
     orders = orders_in(scene.send(wants(1, side, stop_pct=10, take_profit_pct=20)))
-    answers = scene.send(accepted(orders["stop"]), accepted(orders["target"]), filled(orders["entry"], 110))
+    answers = scene.send(accepted(orders["stop"]), accepted(orders["take_profit"]), filled(orders["entry"], 110))
     assert not all_of(OrderRequested, answers), "the venue has fixed the same prices"
-    again = orders_in(scene.moment(canceled(orders["stop"]), canceled(orders["target"])))
+    again = orders_in(scene.moment(canceled(orders["stop"]), canceled(orders["take_profit"])))
     assert again["stop"].trigger_price == stop
-    assert again["target"].trigger_price == profit
+    assert again["take_profit"].trigger_price == profit
 
 
 def test_after_a_split_a_working_entry_is_expected_in_new_shares_at_the_new_price() -> None:
     scene = order_scene(breakers={"max_slippage_bps": 50})
     entry = enter(scene)["entry"]
-    answers = scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=4.0))
+    answers = scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=4.0))
     assert not cancels(answers)
     trip = only(BreakerTripped, scene.send(filled(entry, "25.25", "40", 1.6)))
     assert (trip.rule, trip.value) == ("slippage", 100)
@@ -97,7 +97,7 @@ def test_after_a_split_a_working_entry_is_expected_in_new_shares_at_the_new_pric
 def test_a_split_rounds_an_entry_down_and_its_stop_up() -> None:
     scene = order_scene()
     orders = enter(scene)
-    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=1 / 3), bar(2, 300.0))
+    scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=1 / 3), bar(2, 300.0))
     known = scene.desk.holdings[BTC].orders
     assert known.working[orders["entry"].id].open == Decimal("3.333")
     assert known.protective[orders["stop"].id].open == Decimal("3.334")

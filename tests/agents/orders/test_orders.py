@@ -77,7 +77,7 @@ def test_an_order_follows_the_transition_table_or_raises_an_alert(status: Status
     assert len(broken) == (status not in OPEN and (status, kind) not in TRANSITIONS)
     if kind is OrderFilled:
         assert scene.held() == held + 1, "money moved all the same"
-        assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}, "and is protected"
+        assert working(scene, "stop", "take_profit") == {"stop": "sell", "take_profit": "sell"}, "and is protected"
 
 
 @pytest.mark.parametrize("status", OPEN)
@@ -135,8 +135,8 @@ def test_an_entry_is_remembered_as_long_as_its_stop_is_working() -> None:
         old, stop = stop, only(OrderRequested, scene.send(accepted(stop), wants(2, "long", stop=91 + i / 10)))
         scene.send(accepted(stop), canceled(old))
     assert len(scene.desk.holdings[BTC].orders.ended) == MAX_ENDED
-    [again] = all_of(OrderRequested, scene.send(expired(orders["target"])))
-    assert (again.role, again.trigger_price, again.protects) == ("target", Decimal(120), orders["entry"].id)
+    [again] = all_of(OrderRequested, scene.send(expired(orders["take_profit"])))
+    assert (again.role, again.trigger_price, again.protects) == ("take_profit", Decimal(120), orders["entry"].id)
 
 
 # What cancels a working entry
@@ -160,7 +160,9 @@ def test_a_halt_or_new_limits_cancel_working_entries(halt: Event, reason: str, i
     scene.send(filled(entries[BTC], 100, "4"))
     requests = [cancel for cancel in all_of(CancelRequested, scene.send(halt)) if cancel.reason == reason]
     assert {cancel.order for cancel in requests} == {entries[key].id for key in instruments}
-    assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}, "what has filled stays protected"
+    assert working(scene, "stop", "take_profit") == {"stop": "sell", "take_profit": "sell"}, (
+        "what has filled stays protected"
+    )
 
 
 def test_requests_a_cancel_only_once_per_entry() -> None:

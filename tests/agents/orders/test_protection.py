@@ -1,4 +1,4 @@
-"""Stops and targets are requested with the entry, kept until the position is closed, and retried if they fail."""
+"""Stops and take-profits are requested with the entry, kept until the position is closed, and retried if they fail."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_an_entry_is_requested_together_with_its_stop_and_target(side: str, clos
 
 
 def test_an_entry_without_a_stop_still_has_its_target() -> None:
-    assert set(enter(order_scene(), stop=None)) == {"entry", "target"}
+    assert set(enter(order_scene(), stop=None)) == {"entry", "take_profit"}
 
 
 def test_partial_fills_do_not_request_stop_and_target_again() -> None:
@@ -71,7 +71,7 @@ def test_a_partly_filled_entry_keeps_its_stop_and_target_when_it_ends(end: Any) 
     entry = enter(scene, "short")["entry"]
     answers = scene.send(filled(entry, 100, "4"), end(entry))
     assert (cancels(answers), orders_in(answers)["entry"].quantity) == (set(), Decimal(6))
-    assert working(scene, "stop", "target") == {"stop": "buy", "target": "buy"}
+    assert working(scene, "stop", "take_profit") == {"stop": "buy", "take_profit": "buy"}
 
 
 @pytest.mark.parametrize("end", ENDS)
@@ -79,15 +79,15 @@ def test_an_entry_that_ends_unfilled_cancels_its_stop_and_target(end: Any) -> No
     scene = order_scene()
     orders = enter(scene)
     answers = scene.moment(end(orders["entry"]), wants(1, "flat"))
-    assert cancels(answers) == {orders["stop"].id, orders["target"].id}
-    assert kinds(scene.send(canceled(orders["stop"]), canceled(orders["target"]))) == []
+    assert cancels(answers) == {orders["stop"].id, orders["take_profit"].id}
+    assert kinds(scene.send(canceled(orders["stop"]), canceled(orders["take_profit"]))) == []
     assert not outstanding_in(scene.desk)[BTC].orders
 
 
 # Until the position is closed
 
 
-@pytest.mark.parametrize(("hit", "other"), [("stop", "target"), ("target", "stop")])
+@pytest.mark.parametrize(("hit", "other"), [("stop", "take_profit"), ("take_profit", "stop")])
 def test_stop_and_target_cancel_each_other_once_the_position_is_closed(hit: OrderRole, other: OrderRole) -> None:
     scene, orders = holding()
     answers = scene.send(filled(orders[hit], 90, "3"))
@@ -100,7 +100,7 @@ def test_stop_and_target_cancel_each_other_once_the_position_is_closed(hit: Orde
     assert not outstanding_in(scene.desk)[BTC].orders
 
 
-@pytest.mark.parametrize("hit", ["stop", "target"])
+@pytest.mark.parametrize("hit", ["stop", "take_profit"])
 def test_a_stop_or_target_fill_cancels_the_rest_of_its_entry(hit: OrderRole) -> None:
     scene = order_scene()
     orders = enter(scene)
@@ -113,14 +113,14 @@ def test_a_stop_fill_cancels_no_orders_in_other_instruments() -> None:
     scene = order_scene()
     orders = {key: enter(scene, key=key) for key in (BTC, ETH)}
     scene.send(*(filled(entry_orders["entry"], 100) for entry_orders in orders.values()))
-    assert cancels(scene.send(filled(orders[ETH]["stop"], 90))) == {orders[ETH]["target"].id}
+    assert cancels(scene.send(filled(orders[ETH]["stop"], 90))) == {orders[ETH]["take_profit"].id}
 
 
 def test_stop_and_target_stay_until_a_working_exit_is_filled() -> None:
     scene, orders = holding()
     close = leave(scene)
     assert cancels(scene.send(accepted(close), filled(close, 100, "9"))) == set()
-    assert cancels(scene.send(filled(close, 100, "1", number=1))) == {orders["stop"].id, orders["target"].id}
+    assert cancels(scene.send(filled(close, 100, "1", number=1))) == {orders["stop"].id, orders["take_profit"].id}
 
 
 @pytest.mark.parametrize("first", ["exit", "entry"])
@@ -131,14 +131,14 @@ def test_a_reversal_cancels_only_the_old_sides_stop_and_target(first: str) -> No
     order, other = (close, new["entry"]) if first == "exit" else (new["entry"], close)
     assert cancels(scene.send(filled(order, 100, "5" if order is close else "10", number=1))) - {close.id} == {
         old["stop"].id,
-        old["target"].id,
+        old["take_profit"].id,
     }
     if first == "exit":
         scene.send(filled(other, 100))
     else:  # half of the entry has closed the old position
         fill_all(scene, scene.send(canceled(close)))
     assert scene.held() == -10
-    assert working(scene, "stop", "target") == {"stop": "buy", "target": "buy"}
+    assert working(scene, "stop", "take_profit") == {"stop": "buy", "take_profit": "buy"}
 
 
 @pytest.mark.parametrize("first", ["0", "4"])
@@ -154,7 +154,7 @@ def test_a_fill_after_the_cancel_is_booked_and_protected(first: str, stop_is_gon
         scene.send(*(canceled(order) for order in orders.values() if order.id in asked_to_cancel))
     answers = scene.send(filled(orders["entry"], 100, "5", number=1))
     assert scene.held() == Decimal(first) + 5
-    assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}
+    assert working(scene, "stop", "take_profit") == {"stop": "sell", "take_profit": "sell"}
     assert "filled after its end" in only(AlertRaised, answers).text
 
 
@@ -162,7 +162,7 @@ def test_a_fill_after_the_cancel_is_booked_and_protected(first: str, stop_is_gon
 
 
 @pytest.mark.parametrize("end", ENDS)
-@pytest.mark.parametrize("role", ["stop", "target", "exit"])
+@pytest.mark.parametrize("role", ["stop", "take_profit", "exit"])
 def test_a_closing_order_that_keeps_failing_is_requested_ever_more_slowly_and_raises_an_alert(
     role: OrderRole, end: Any
 ) -> None:
@@ -178,10 +178,10 @@ def test_a_closing_order_that_keeps_failing_is_requested_ever_more_slowly_and_ra
         waits_s.append((again.observed_at - order.observed_at) / NS_PER_S)
         order = again
     assert waits_s == [0, 2, 4, 8]
-    assert alerts[:3] == [[], [], [] if role == "target" else [("critical", BTC)]]
+    assert alerts[:3] == [[], [], [] if role == "take_profit" else [("critical", BTC)]]
 
 
-@pytest.mark.parametrize("role", ["stop", "target"])
+@pytest.mark.parametrize("role", ["stop", "take_profit"])
 def test_a_level_that_is_too_small_to_trade_alone_closes_the_whole_position(role: OrderRole) -> None:
     scene = order_scene()
     set_position(scene, 0.9, stop=90.0, take_profit=120.0)
@@ -209,5 +209,5 @@ def test_a_stop_rejected_before_the_entry_fills_is_retried_at_once() -> None:
 def test_closing_orders_are_not_retried_once_the_position_is_closed(end: Any) -> None:
     scene, orders = holding()
     close = leave(scene)
-    scene.send(filled(orders["target"], 120))
+    scene.send(filled(orders["take_profit"], 120))
     assert scene.send(end(orders["stop"]), end(close)) == []

@@ -20,9 +20,9 @@ def test_the_executor_trails_a_stop_only_if_it_follows_ticks(
     scene = order_scene(exits=exits)
     orders = enter(scene, limit=limit, trail_pct=10)
     assert [trail.distance for trail in orders["stop"].trails] == percents
-    assert not orders["target"].trails
+    assert not orders["take_profit"].trails
     assert orders["stop"].cause == orders["entry"].approval
-    scene.send(accepted(orders["stop"]), accepted(orders["target"]), filled(orders["entry"], 99))
+    scene.send(accepted(orders["stop"]), accepted(orders["take_profit"]), filled(orders["entry"], 99))
     moved = only(OrderRequested, scene.send(wants(2, "long", stop=95)))
     assert [trail.distance for trail in moved.trails] == percents
 

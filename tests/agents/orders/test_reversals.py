@@ -106,7 +106,7 @@ def test_a_halted_book_can_exit_but_not_reverse(halt: Event, held: str, target: 
         assert [refusal.reason for refusal in all_of(TradeRejected, answers)] == ["paused"] * (target != "flat")
     approval = only(TradeApproved, answers)
     assert (approval.side, approval.quantity, approval.reduce_only) == (CLOSING[held], Decimal(100), True)
-    assert (approval.stop_price, approval.target_price, approval.max_notional) == (None, None, None)
+    assert (approval.stop_price, approval.take_profit_price, approval.max_notional) == (None, None, None)
 
 
 def test_a_reversal_too_small_to_open_only_closes() -> None:

@@ -18,7 +18,7 @@ BOTH_SIDES = pytest.mark.parametrize("sign", [1, -1])
 
 @BOTH_SIDES
 @pytest.mark.parametrize(
-    ("gain", "expected"), [(0.01, "100"), (-0.01, "the price has passed the target: target_price")]
+    ("gain", "expected"), [(0.01, "100"), (-0.01, "the price has passed the take-profit: take_profit_price")]
 )
 def test_a_take_profit_must_not_lie_behind_the_price(sign: int, gain: float, expected: str) -> None:
     assert outcome(scene_with({}).send(wants(1, sign, take_profit=100 + sign * gain))) == expected
@@ -27,7 +27,7 @@ def test_a_take_profit_must_not_lie_behind_the_price(sign: int, gain: float, exp
 @BOTH_SIDES
 @pytest.mark.parametrize(
     ("levels", "measured"),
-    [({"stop_pct": 4.0, "take_profit_pct": 6.0}, "1.5"), ({"stop_pct": 4.0}, "no target"), ({}, "no stop")],
+    [({"stop_pct": 4.0, "take_profit_pct": 6.0}, "1.5"), ({"stop_pct": 4.0}, "no take-profit"), ({}, "no stop")],
 )
 def test_too_little_reward_is_logged_with_what_was_measured(sign: int, levels: dict[str, float], measured: str) -> None:
     answers = scene_with({"min_reward_to_risk": 2}).send(wants(1, sign, BTC, **levels))

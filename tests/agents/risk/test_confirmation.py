@@ -35,9 +35,9 @@ def test_a_large_trade_waits_for_confirmation_and_is_approved_unchanged() -> Non
     answers = scene.send(confirm(2, request.id))
     approval = only(TradeApproved, answers)
     assert (approval.proposal, approval.quantity, approval.stop_price) == (request.proposal, Decimal(80), Decimal(90))
-    assert (approval.target_distance, approval.max_notional) == (Decimal(12), Decimal(8000))
+    assert (approval.take_profit_distance, approval.max_notional) == (Decimal(12), Decimal(8000))
     assert [clamp.limit for clamp in approval.clamps] == ["max_position_pct"]
-    assert set(orders_in(answers)) == {"entry", "stop", "target"}
+    assert set(orders_in(answers)) == {"entry", "stop", "take_profit"}
     assert not scene.desk.holdings[BTC].permits.confirmations
 
 

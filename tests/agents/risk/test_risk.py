@@ -173,7 +173,11 @@ def test_levels_are_rounded_to_ticks_but_the_notional_is_not() -> None:
     scene = risk_scene(100.004, {"id": BTC, "tick_size": "0.01"}, confirm_above_notional=10_000.0)
     answers = scene.send(wants(1, "long", stop=98.121, take_profit=103.999))
     approval = only(TradeApproved, answers)
-    assert (str(approval.price), str(approval.stop_price), str(approval.target_price)) == ("100.004", "98.12", "104")
+    assert (str(approval.price), str(approval.stop_price), str(approval.take_profit_price)) == (
+        "100.004",
+        "98.12",
+        "104",
+    )
     assert approval.quantity == Decimal("99.996")
 
 
@@ -261,7 +265,12 @@ def test_exits_stops_and_targets_do_not_count_towards_the_daily_limit() -> None:
     for minutes in (1, 2):
         assert set_position(scene, "long", minutes, stop=90.0, take_profit=110.0) == 100
         assert set_position(scene, "flat", minutes + 0.5) == 0
-    assert [order.role for order in all_of(OrderRequested, scene.emitted)] == ["stop", "target", "entry", "exit"] * 2
+    assert [order.role for order in all_of(OrderRequested, scene.emitted)] == [
+        "stop",
+        "take_profit",
+        "entry",
+        "exit",
+    ] * 2
     assert rejection_of(scene.send(wants(3, "long")))[0] == "too many orders"
 
 

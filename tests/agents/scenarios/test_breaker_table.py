@@ -19,8 +19,8 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import (
     Breaker,
-    BreakerAction,
     BreakerReset,
+    BreakerResponse,
     BreakerTripped,
     ConfirmationRequested,
     ConsensusFailed,
@@ -69,13 +69,13 @@ def test_a_breaker_trips_only_beyond_its_limit(rule: Breaker) -> None:
     [trip], row, case = staged(rule).trips(), BREAKERS[rule], CASES[rule]
     assert (trip.rule, trip.limit) == (rule, case.limit)
     assert trip.value == pytest.approx(case.values[2])
-    assert (trip.action, trip.key) == (row.action, "book" if row.scope == "book" else BTC)
+    assert (trip.response, trip.key) == (row.response, "book" if row.scope == "book" else BTC)
 
 
-@pytest.mark.parametrize("action", get_args(BreakerAction))
+@pytest.mark.parametrize("action", get_args(BreakerResponse))
 @pytest.mark.parametrize("rule", BREAKERS)
 def test_the_action_decides_what_becomes_of_an_entry_within_the_scope(rule: Breaker, action: str) -> None:
-    stage = staged(rule, actions={rule: action})
+    stage = staged(rule, responses={rule: action})
     assert sum(rule in alert.text for alert in all_of(AlertRaised, stage.emitted)) == 1
     expected = {"stop": TradeRejected, "close": TradeRejected, "ask": ConfirmationRequested, "alert": TradeApproved}
     for key in (BTC, ETH):
@@ -101,7 +101,7 @@ def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
         for page in ("reference/settings.md", "reference/risk.md")
     )
     listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
-    assert listed == [(rule, row.setting, row.scope, row.action, row.reset) for rule, row in BREAKERS.items()]
+    assert listed == [(rule, row.setting, row.scope, row.response, row.reset) for rule, row in BREAKERS.items()]
     assert all(
         f"`{rule}`" in text for rule in (*BREAKERS, "invariant", "silent_strategy", "rule", "custom", "custom_failed")
     )
@@ -112,7 +112,7 @@ def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
 )
 def test_an_action_that_could_have_no_effect_is_refused(rule: str, text: str) -> None:
     with pytest.raises(BookError, match=text):
-        book_with(actions={rule: "alert"})
+        book_with(responses={rule: "alert"})
 
 
 # Measures
@@ -187,9 +187,9 @@ def test_bad_outcomes_leave_the_window() -> None:
 # Actions
 
 
-@pytest.mark.parametrize("action", get_args(BreakerAction))
+@pytest.mark.parametrize("action", get_args(BreakerResponse))
 def test_a_partly_filled_entry_is_canceled_unless_the_breaker_only_alerts(action: str) -> None:
-    stage = Stage(max_move_pct=10, actions={"fast_move": action})
+    stage = Stage(max_move_pct=10, responses={"fast_move": action})
     entry = stage.order(1, stop=70.0)
     answers = stage.send(filled(entry, 100, "200"), bar(2, 89.0))
     assert cancels(answers) == (set() if action == "alert" else {entry.id})
@@ -204,7 +204,7 @@ def test_a_confirmed_entry_is_approved_while_the_breaker_asks() -> None:
 
 
 def test_close_ends_flat_despite_a_manual_position_and_a_fill_that_crosses_the_cancel() -> None:
-    stage = Stage(max_drawdown_pct=1, actions={"drawdown": "close"}, risk={"manual_trades": True})
+    stage = Stage(max_drawdown_pct=1, responses={"drawdown": "close"}, risk={"manual_trades": True})
     request = make_input(TradeRequested, 1, "book", operator="ann", instrument=BTC, target="long", stop_price=70.0)
     stage.send(filled(all_of(OrderRequested, stage.send(request))[-1], 100))
     entry = stage.order(1, key=ETH)
@@ -215,7 +215,7 @@ def test_close_ends_flat_despite_a_manual_position_and_a_fill_that_crosses_the_c
 
 
 def test_close_outlasts_its_reset_until_the_position_is_closed() -> None:
-    stage = staged("daily_loss", actions={"daily_loss": "close"})
+    stage = staged("daily_loss", responses={"daily_loss": "close"})
     refuse_all(stage, stage.emitted[-1:])
     answers = stage.send(clock(DAY))
     assert only(BreakerTripped, answers).reason == "a position is still closing"
@@ -225,9 +225,9 @@ def test_close_outlasts_its_reset_until_the_position_is_closed() -> None:
 
 
 def test_an_open_alert_trips_again_once_the_book_makes_it_close() -> None:
-    stage = staged("drawdown", actions={"drawdown": "alert"})
-    assert only(OrderRequested, stage.use(max_drawdown_pct=5, actions={"drawdown": "close"})).role == "exit"
-    assert only(BreakerReset, stage.emitted).action == "alert"
+    stage = staged("drawdown", responses={"drawdown": "alert"})
+    assert only(OrderRequested, stage.use(max_drawdown_pct=5, responses={"drawdown": "close"})).role == "exit"
+    assert only(BreakerReset, stage.emitted).response == "alert"
 
 
 # Lasting conditions

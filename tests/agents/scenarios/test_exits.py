@@ -15,8 +15,8 @@ from quorum.agents.goals.exits import _function
 from quorum.agents.goals.moves import ANY_PRICE, NO_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.errors import BookError, StoppedError
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeConfirmed, TradeDeclined
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -75,8 +75,8 @@ def test_the_desk_decides_at_the_first_close_that_reaches_a_level_and_at_no_high
         ({"stop_pct": 5}, "BUY", {"stop": 95}),
         ({"stop_pct": 5}, "SELL", {"stop": 105}),
         ({"stop_pct": 20}, "BUY", {"stop": 90}),
-        ({"take_profit_pct": 150}, "BUY", {"stop": 90, "target": 250}),
-        ({"take_profit_pct": 99}, "SELL", {"stop": 110, "target": 1}),
+        ({"take_profit_pct": 150}, "BUY", {"stop": 90, "take_profit": 250}),
+        ({"take_profit_pct": 99}, "SELL", {"stop": 110, "take_profit": 1}),
         ({"take_profit_pct": 100}, "SELL", {"stop": 110}),
     ],
 )
@@ -303,6 +303,6 @@ def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
     assert opened
     assert opened.managed
     before = {name: value for name, value in asdict(opened.managed).items() if isinstance(value, Decimal)}
-    position.send(make_input(ActionTaken, 4.5, BTC, action="split", per_share=2.0))
+    position.send(make_input(CorporateActionTaken, 4.5, BTC, action="split", per_share=2.0))
     for name, value in before.items():
         assert getattr(opened.managed, name) == value / 2 != 0, name

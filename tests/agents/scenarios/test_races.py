@@ -33,7 +33,7 @@ def long_at_100(rule: object = "none", **settings: Any) -> tuple[Scene, OrderReq
 @pytest.mark.parametrize("rule", ["drawdown", "daily_loss", "rolling_loss"])
 @pytest.mark.parametrize(("price", "losses"), [(96, []), (94, [3.0])])
 def test_a_fill_trips_a_limit_on_losses(rule: Breaker, price: int, losses: list[float]) -> None:
-    stage = Stage(**{BREAKERS[rule].setting: 2}, actions={rule: "stop"})
+    stage = Stage(**{BREAKERS[rule].setting: 2}, responses={rule: "stop"})
     stage.send(filled(stage.order(1, stop=96.0), 100))
     stage.send(filled(all_of(OrderRequested, stage.emitted)[0], price, minutes=1.5))
     assert [trip.value for trip in stage.trips()] == pytest.approx(losses)
@@ -69,7 +69,7 @@ def test_on_daily_bars_the_windows_hold_one_day(keys: tuple[str, ...], close_at:
 
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_after_a_close_the_book_enters_again_unless_its_stop_came_first(*, is_stopped: bool) -> None:
-    breakers = {"max_drawdown_pct": 0.5, "actions": {"drawdown": "close"}, "resets": {"drawdown": "cooldown"}}
+    breakers = {"max_drawdown_pct": 0.5, "responses": {"drawdown": "close"}, "resets": {"drawdown": "cooldown"}}
     scene, stop = long_at_100(breakers=breakers | {"cooldown_min": 1})
     close = only(OrderRequested, scene.send(bar(5, 90.0)))
     first, second = (stop, close) if is_stopped else (close, stop)

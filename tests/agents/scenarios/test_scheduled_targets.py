@@ -9,8 +9,8 @@ import pytest
 
 from quorum.agents.goals.authors import expire_weights
 from quorum.schemas.base import NS_PER_DAY, Event
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg, Levels, Target
@@ -65,7 +65,7 @@ def test_an_operator_keeps_a_scheduled_entry_out(halt: Event) -> None:
 
 def test_a_stop_outlasts_a_newer_size_a_split_and_a_restart() -> None:
     scene = scene_holding(0)
-    split = make_input(ActionTaken, 4, BTC, action="split", per_share=2.0)
+    split = make_input(CorporateActionTaken, 4, BTC, action="split", per_share=2.0)
     scene.send(at_close(2, 0.5, stop=90.0), at_close(3, 1), split)
     scene.restart()
     orders = orders_in(scene.send(bar(45, 50.0)))

@@ -12,7 +12,7 @@ from quorum.agents.running import locked_in
 from quorum.schemas.base import Event
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import NO_ROOM, OrderRequested, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
@@ -277,9 +277,9 @@ def test_the_weights_are_restored_after_the_kill_switch() -> None:
 def test_a_split_causes_no_trade_and_a_delisting_ends_a_membership() -> None:
     scene = scene_of("return normalized(prices)", "prices=across(close)", 'every="bar"')
     fill_all(scene, step(scene, 1))
-    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=2.0))
+    scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=2.0))
     assert orders(step(scene, 2, 50)) == []
-    scene.send(make_input(ActionTaken, 2.5, ETH, action="delisting", per_share=100.0))
+    scene.send(make_input(CorporateActionTaken, 2.5, ETH, action="delisting", per_share=100.0))
     assert orders(scene.send(bar(3, 50), clock(3))) == ["buy 1000 BTC"]
 
 
@@ -375,14 +375,16 @@ def test_reversals_beyond_the_limit_wait_and_get_their_whole_weights() -> None:
 def test_a_rebalance_in_slices_goes_on_after_a_split(shares: float, slices: list[str]) -> None:
     scene = scene_of('return {"BTC": 0.5}', risk={"max_order_notional": 20_000})
     scene.record(filled(only(OrderRequested, step(scene, 1)), 100))
-    settle(scene, scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=shares)), 100 / shares)
+    settle(
+        scene, scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=shares)), 100 / shares
+    )
     assert orders(scene.emitted) == ["buy 200 BTC", *slices]
 
 
 def test_a_reverse_split_does_not_reopen_a_complete_increase() -> None:
     scene = scene_of('return {"BTC": 0.5}')
     fill_all(scene, step(scene, 1))
-    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=0.125))
+    scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=0.125))
     assert orders(step(scene, 2, 400, 200)) == []
 
 

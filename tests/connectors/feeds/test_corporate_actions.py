@@ -15,7 +15,7 @@ from quorum.connectors.feeds.corporate_actions import ActionGate, Announced
 from quorum.connectors.feeds.market_events import bar_of
 from quorum.connectors.feeds.protocol import SplitFinding, price_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.zones import day_of
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
@@ -58,7 +58,7 @@ class Stock:
             sides: dict[str, Any] = {"bid": float(quote), "ask": float(quote), "bid_size": 1.0, "ask_size": 1.0}
             sink.put(QuoteTicked(id=str(now), key="A@x", occurred_at=now - NS_PER_S, observed_at=now, **sides))
         VirtualTime().run(self.gate.run(self.fetch, lambda _: True), 30)
-        return [(x.action, x.per_share) if isinstance(x, ActionTaken) else price_of(x) for x in self.events]
+        return [(x.action, x.per_share) if isinstance(x, CorporateActionTaken) else price_of(x) for x in self.events]
 
     @property
     def severities(self) -> list[str]:

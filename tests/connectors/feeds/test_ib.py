@@ -21,7 +21,7 @@ from quorum.connectors.feeds.settings import IbFeed
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from tests.support.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
 from tests.support.contracts.feeds import Listener
@@ -289,4 +289,4 @@ def test_us_stocks_get_their_actions_from_yahoo_and_others_a_warning(monkeypatch
         "B": IbContract(type="stock", symbol="SAP", currency="EUR"),
     }
     run = Run(InteractiveBrokers("ib", IbFeed(contracts=stocks)), clock, 30)
-    assert ([each.per_share for each in run.of(ActionTaken)], run.severities) == ([4], [("B", "warning")])
+    assert ([each.per_share for each in run.of(CorporateActionTaken)], run.severities) == ([4], [("B", "warning")])

@@ -9,7 +9,7 @@ from decimal import Decimal
 import pytest
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.broker import Broker, in_new_york, time_on
 from tests.support.agents.executor.world import World
@@ -31,7 +31,7 @@ class Account(World):
         self.venue.holdings()  # the test venue does what is due when it is called
 
     def tell_action(self, day: date, action: str, value: float) -> None:
-        self.tell(ActionTaken, self.key, self.engine.clock() - time_on(day), action=action, per_share=value)
+        self.tell(CorporateActionTaken, self.key, self.engine.clock() - time_on(day), action=action, per_share=value)
 
     def stops(self) -> list[object]:
         return [(each.left, each.placement.trigger_price) for each in self.engine.open_orders(self.key)]

@@ -217,7 +217,7 @@ ANSWERS = [
     ("okx", "okx:Account/GetAccountConfiguration", "", "access", "True True"),
     ("okx", "okx:ExchangeData/GetTicker.txt", "", "quote", "8888.88 9999.99"),
     ("okx", "nautilus:okx/test_data/http_get_instruments_swap", "", "market", "0.01 0.1 0.01"),
-    ("hyperliquid", "sdk:test_get_frontend", "INJ", "orders", " buy 12.5 open"),  # its stop and target still wait
+    ("hyperliquid", "sdk:test_get_frontend", "INJ", "orders", " buy 12.5 open"),  # its stop and take-profit still wait
     ("hyperliquid", "sdk:test_get_user_state", "BTC", "position", "-0.00785"),
     ("hyperliquid", "sdk:test_user_funding_history_with_", "APE", "funding", "-0.145796"),
     ("hyperliquid", "sdk:test_get_l2", "DYDX", "quote", "2.111 2.1124"),

@@ -90,7 +90,7 @@ def trades(folder: Path, wants: str, contracts: list[dict[str, Any]], changes: d
     ("wants", "changes"),
     [
         ("Want(1, stop=97) if hour == 3 else last", {}),
-        ("Want(-1, target_pct=4) if hour == 3 else last", {}),
+        ("Want(-1, take_profit_pct=4) if hour == 3 else last", {}),
         ("Want(1, limit=102, bars=2, stop=94) if hour == 3 else last", {}),
         ("Want(1, limit=97, bars=12) if hour == 17 else last", {}),
         ("Want(1, minutes=1320) if hour == 3 else last", {}),
@@ -105,7 +105,7 @@ def trades(folder: Path, wants: str, contracts: list[dict[str, Any]], changes: d
         ("Want(1, stop=50) if hour == 3 else last", {"exits": {"max_hold_min": 1320}}),
         ("Want(1, stop=50) if hour == 3 else last", {"exits": {"trail_atr": 7}}),
         (
-            "Want(1, stop=97, target=107) if hour == 3 else last",
+            "Want(1, stop=97, take_profit=107) if hour == 3 else last",
             {"risk": {"min_reward_to_risk": 2, "order_quantity": 12}},
         ),
     ],
@@ -148,9 +148,9 @@ def filled(folder: Path, bars: dict[str, dict[int, str]], source: str, **changes
         ("Want(1, stop=95)", "100,101,95,100", False),
         ("Want(1, stop=95)", "100,120,96,100", True),
         ("Want(-1, stop=105)", "100,105,99,100", False),
-        ("Want(1, target=105)", "100,106,99,100", False),
-        ("Want(-1, target=95)", "100,101,94,100", False),
-        ("Want(-1, target=95)", "100,120,96,100", True),
+        ("Want(1, take_profit=105)", "100,106,99,100", False),
+        ("Want(-1, take_profit=95)", "100,101,94,100", False),
+        ("Want(-1, take_profit=95)", "100,120,96,100", True),
     ],
 )
 def test_a_stop_or_target_that_is_reached_between_the_contracts_ends_the_trade(

@@ -79,7 +79,7 @@ def test_a_position_is_liquidated_at_its_maintenance_margin(mode: str, side: Sid
         (order("out", "sell", "10", stop="95", reduce=True), "100 100 80 85", "out"),
         (order("out", "sell", "10", stop="85", reduce=True), "100 100 80 85", "liquidation"),
         (order("out", "sell", "10", stop="95", reduce=True), "88 100 80 85", "liquidation"),
-        (order("out", "sell", "10", target="105", reduce=True), "100 110 80 85", "liquidation"),
+        (order("out", "sell", "10", take_profit="105", reduce=True), "100 110 80 85", "liquidation"),
         (order("out", "sell", "10", reduce=True), "100 110 80 85", "out"),
     ],
 )
@@ -140,7 +140,7 @@ SLIDE, SMALL = "100 100 75 75", (-1, flat(100))
 @pytest.mark.parametrize(
     ("legs", "own", "sent_s", "expected"),
     [
-        ([(10, "70 110 70 110"), SMALL], {"target": "105"}, 60, ["liquidation 70", "liquidation 100"]),
+        ([(10, "70 110 70 110"), SMALL], {"take_profit": "105"}, 60, ["liquidation 70", "liquidation 100"]),
         ([(10, SLIDE), SMALL], {"stop": "78"}, 60, ["liquidation 80.91", "liquidation 100"]),
         ([(10, SLIDE), SMALL], {"stop": "90"}, 60, ["out 90"]),
         ([(10, SLIDE), SMALL], {}, 60, ["out 100"]),

@@ -39,7 +39,7 @@ def test_concurrent_writers_lose_nothing() -> None:
 
 @pytest.mark.slow
 def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) -> None:
-    first = api.replay(BOOK, end=END, out=tmp_path / "run", report=False)
+    first = api.backtest(BOOK, end=END, out=tmp_path / "run", report=False)
     copy = shutil.copytree(EXAMPLES / "archive", tmp_path / "copy")
     assert quorum("replay", BOOK, "--to", END, "--log", "none", "--out", tmp_path / "unlogged").code == 0
     assert api.luck(first).trials == 1
@@ -47,10 +47,10 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
     assert api.luck(first).trials == 2
     sizes = {"risk.order_pct": [20, 5]}
     swept = api.sweep(BOOK, sizes, name="other", archive=copy, end=END, out=tmp_path / "sweep", workers=1)
-    assert api.luck(first).trials == swept.verdict.trials == 3
-    assert api.luck(swept) == swept.verdict
+    assert api.luck(first).trials == swept.significance.trials == 3
+    assert api.luck(swept) == swept.significance
     assert repr(swept).startswith("Too little data to tell luck from skill: the best of these 2 runs covers 2 days")
-    assert swept.verdict.sentence in (swept.folder / "sweep.html").read_text(encoding="utf-8")
+    assert swept.significance.sentence in (swept.folder / "sweep.html").read_text(encoding="utf-8")
 
     alone, both = read_choice(first.folder), read_choice(swept.folder)
     assert (alone.returns[:, 0].tolist(), alone.market.tolist()) == (both.returns[:, 0].tolist(), both.market.tolist())
@@ -65,7 +65,7 @@ def test_an_experiment_is_logged_and_can_be_judged_again(tmp_path: Path) -> None
     result = quorum("sweep", tmp_path / "matrix.yaml", "--out", tmp_path / "out", "--workers", "1")
     assert result.code == 0, result.err
     assert api.luck(tmp_path / "out").sentence in result.out
-    later = api.replay(BOOK, end=END, out=tmp_path / "run", report=False)
+    later = api.backtest(BOOK, end=END, out=tmp_path / "run", report=False)
     assert api.luck(later).trials == api.luck(tmp_path / "out").trials == 3
 
 
@@ -76,7 +76,7 @@ def test_an_unusable_log_warns_and_fails_no_run(
 ) -> None:
     (tmp_path / "junk").write_text("not a database" * 100)
     monkeypatch.setenv("QUORUM_TRIAL_LOG", str(tmp_path / name))
-    assert api.luck(api.replay(BOOK, end=END, out=tmp_path / "run", report=False)).trials == 1
+    assert api.luck(api.backtest(BOOK, end=END, out=tmp_path / "run", report=False)).trials == 1
     assert "cannot write the log of trials" in caplog.text
     assert "cannot read the log of trials" in caplog.text
 

@@ -1,4 +1,4 @@
-"""A decision follows a clock tick, and still leads back to the target, the command or the price behind it."""
+"""A decision follows a clock event, and still leads back to the target, the command or the price behind it."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_rebalance_leads_to_its_weights() -> None:
 
 
 def test_a_forced_exit_leads_to_its_breaker_and_that_to_its_price() -> None:
-    scene = priced(breakers={"max_drawdown_pct": 0.5, "actions": {"drawdown": "close"}})
+    scene = priced(breakers={"max_drawdown_pct": 0.5, "responses": {"drawdown": "close"}})
     scene.send(filled(orders_in(scene.send(wants(1, "long")))["entry"], 100.0))
     tripped, price = causes(scene, orders_in(scene.send(bar(3, 80.0)))["exit"])[2:]
     assert (kinds([tripped]), causes(scene, tripped), only(BarClosed, [price]).close) == (

@@ -123,4 +123,4 @@ def test_a_standing_ban_is_named_without_a_proposal(risk: dict[str, Any], words:
     [("b", "stop", "halted"), (BTC, "close", "halted"), (ETH, "stop", "running"), ("b", "alert", "running")],
 )
 def test_a_book_that_breakers_block_is_halted(key: str, action: str, status: str) -> None:
-    assert timeline_of(event(BreakerTripped, key, action=action, **HALT)).state_at(2).status == status
+    assert timeline_of(event(BreakerTripped, key, response=action, **HALT)).state_at(2).status == status

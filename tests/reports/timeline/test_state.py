@@ -21,7 +21,7 @@ from quorum.reports.timeline.spilled_events import Shelf
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.ops.overview import Overview
 from tests.support.reports.timeline.live_runs import empty, filled
@@ -169,7 +169,7 @@ def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_ti
         derived += step(desk, entry)
         if entry.observed_at <= scenario.frame.observed_at[-1]:  # after that, answers arrive without a clock
             assert_equal(timeline.state_at(entry.seq), desk)
-        if isinstance(entry, ActionTaken):
+        if isinstance(entry, CorporateActionTaken):
             saved, desk = desk.snapshot(), Desk(scenario.book)
             desk.restore(saved)
     assert derived == [each for each in events if type(each) not in INPUTS]

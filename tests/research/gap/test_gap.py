@@ -50,7 +50,7 @@ def book_with(**changes: Any) -> Book:
         "name": "btc",
         "instruments": [{"id": BTC}],
         "features": {"ema_fast": 3, "ema_slow": 8},
-        "strategy": {"mode": "advisory", "stop_atr": 2.0, "target_atr": 4.0},
+        "strategy": {"mode": "advisory", "stop_atr": 2.0, "take_profit_atr": 4.0},
         "risk": {"max_order_delay_s": 600},
     }
     return parse_book(pinned(settings | changes))

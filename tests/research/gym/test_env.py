@@ -84,7 +84,7 @@ def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -
     steps = play(make(name, **changes), trend if name == DISCRETE else sized_trend)
     if name == CONTINUOUS:
         changes |= {"params": {"small": 0.5}}
-    run = quorum.replay(BOOK, rule=folder / "rule.py", out=folder / "run", report=False, **changes)
+    run = quorum.backtest(BOOK, rule=folder / "rule.py", out=folder / "run", report=False, **changes)
     equity, info = Finished.read(folder / "run").summary.end_equity, steps[-1][4]
     assert len(run.trades) >= 3
     assert (info["equity"], info["fees"]) == pytest.approx((equity, run.metrics["fees_paid"]), abs=1e-6)
@@ -97,7 +97,7 @@ def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -
     "changes",
     [
         {"venue.latency_ms": 0},
-        {"strategy.stop_atr": 2, "strategy.target_atr": 4, "exits.trail_atr": 2},
+        {"strategy.stop_atr": 2, "strategy.take_profit_atr": 4, "exits.trail_atr": 2},
         {"risk.max_orders_per_day": 12, "instruments": [BTC | {"shortable": False}]},
         {"features.bar_s": 180, "end": "2024-01-01T11:58"},  # an episode ends with its last whole candle
     ],

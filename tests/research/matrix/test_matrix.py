@@ -154,7 +154,7 @@ def test_a_path_says_where_a_book_without_restarts_would_have_stopped(lab: Lab) 
     first = int(np.argmax(returns < -limit))
     expected = f"would have stopped by {day(DAY + (first + 1) * NS_PER_DAY)}, at a return of {percent(returns[first])}."
     for action, warnings in (("stop", 1), ("alert", 0)):
-        breakers = {"max_drawdown_pct": limit, "actions": {"drawdown": action}}
+        breakers = {"max_drawdown_pct": limit, "responses": {"drawdown": action}}
         lab.write_book(venue=BOOK["venue"] | {"taker_bps": 100}, breakers=breakers)
         caveats = lab.summary(validation=DAILY)["caveats"]
         assert not any(row["stopped_at"] for row in lab.rows() if row["start"])

@@ -86,7 +86,7 @@ def test_the_three_best_and_two_others_are_proved_and_all_count_as_trials(monkey
     assert (len(replayed), proved()[:3], sum(proved())) == (5, [True] * 3, 5)
     assert sorted(row["proved"] for row in table()) == ["False"] * 5 + ["True"] * 5
     assert result.out.index("10 settings are screened") < result.out.index("luck")
-    assert read_choice(OUT).verdict().trials == 10
+    assert read_choice(OUT).significance().trials == 10
 
 
 def test_a_screened_row_opens_as_a_real_run_and_is_no_new_trial() -> None:
@@ -95,7 +95,7 @@ def test_a_screened_row_opens_as_a_real_run_and_is_no_new_trial() -> None:
     assert quorum("strategy", "trust", "cross.py").code == 0
     assert quorum("replay", OUT, "--row", str(rank), "--out", "row").code == 0
     assert quorum("audit", "row").code == 0
-    assert read_choice(OUT).verdict().trials == 10
+    assert read_choice(OUT).significance().trials == 10
 
 
 def test_the_table_is_that_of_the_full_engine(monkeypatch: pytest.MonkeyPatch) -> None:

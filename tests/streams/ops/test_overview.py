@@ -328,7 +328,7 @@ def test_does_not_show_a_book_known_only_from_a_command() -> None:
 )
 def test_a_book_is_halted_while_breakers_block_all_its_instruments(key: str, action: str, expected: str) -> None:
     settings = event(BookChanged, 1, settings=f'{{"instruments": [{{"id": "{BTC}"}}]}}')
-    seen = overview([settings, event(BreakerTripped, 2, key=key, rule="spread", action=action), processed(3)])
+    seen = overview([settings, event(BreakerTripped, 2, key=key, rule="spread", response=action), processed(3)])
     assert state(seen) == expected
     seen.apply(event(BreakerReset, 4, key=key, rule="spread"))
     assert state(seen) == "running"

@@ -13,7 +13,7 @@ from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.placements import RequestCopied
@@ -53,7 +53,7 @@ STOP = replace(
 ACCEPTED = event(OrderAccepted, 5, key=BTC, order="stop", occurred_at=at(5))
 FILL = event(OrderFilled, 6, key=BTC, order="entry", price=Decimal(100), leaves_quantity=Decimal(0), occurred_at=at(6))
 SPLIT = event(
-    ActionApplied,
+    CorporateActionApplied,
     7,
     key=BTC,
     instrument=BTC,

@@ -148,7 +148,7 @@ def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
         *of(book, decisions.ConsensusFailed, reason="no_quorum"),
         *of(book, decisions.TradeApproved, clamps=(clamp,)),
         *of(book, decisions.TradeRejected, limit="cash"),
-        *of(book, BreakerTripped, rule="drawdown", action="close"),
+        *of(book, BreakerTripped, rule="drawdown", response="close"),
     ]
     meter, name = DeskMeter(0), book.name
     meter.processed(name, 9, T0, emitted)
@@ -158,7 +158,7 @@ def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
     assert [value("quorum_consensus_votes_total", book=name, outcome=x) for x in ("BUY", "no_quorum")] == [1, 1]
     assert value("quorum_risk_decisions_total", book=name, outcome="rejected", limit="cash") == 1
     assert value("quorum_risk_clamps_total", book=name, limit="cash") == 1
-    assert value("quorum_breaker_trips_total", book=name, rule="drawdown", action="close") == 1
+    assert value("quorum_breaker_trips_total", book=name, rule="drawdown", response="close") == 1
 
 
 def test_gauges_show_the_newest_values(book: Book) -> None:

@@ -160,7 +160,7 @@ def make_input(kind: type[E], minutes: float, key: str, **fields: Any) -> E:
 
 
 def clock(minutes: float) -> ClockTicked:
-    """Return a clock tick."""
+    """Return a clock event."""
     return make_input(ClockTicked, minutes, "book")
 
 

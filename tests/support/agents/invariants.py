@@ -14,8 +14,8 @@ from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -35,7 +35,7 @@ ZERO = Decimal(0)
 
 
 def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
-    """Apply a journal entry. The result of a vote stands for the question and the verdicts that lead to it."""
+    """Apply a journal record. The result of a vote stands for the question and the verdicts that lead to it."""
     if not isinstance(entry, ConsensusReached | ConsensusFailed):
         return step(desk, entry)
     desk.events, desk.closed = [], ()
@@ -47,7 +47,7 @@ def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
 
 
 class Witness:
-    """Feeds a desk journal entries, and checks its answers and state. It keeps its own record of the orders."""
+    """Feeds a desk journal records, and checks its answers and state. It keeps its own record of the orders."""
 
     def __init__(self, desk: Desk) -> None:
         self.desk = desk
@@ -65,14 +65,14 @@ class Witness:
         self._halted = False
 
     def apply(self, entry: Event) -> list[Event]:
-        """Apply the next journal entry."""
+        """Apply the next journal record."""
         with localcontext(HOSTILE):
             answers = step_or_vote(self.desk, entry)
         self.check(entry, answers)
         return answers
 
     def check(self, entry: Event, answers: list[Event]) -> None:
-        """Check the answers to a journal entry that the desk has just applied, and its state."""
+        """Check the answers to a journal record that the desk has just applied, and its state."""
         assert decode(encode(entry)) == entry
         with localcontext(EXACT):
             is_refused = any(isinstance(each, AlertRaised) and each.refuses for each in answers)
@@ -88,7 +88,7 @@ class Witness:
         assert self.desk.open_entries.keys() == {order.id for order in working if order.terms.role == "entry"}
 
     def change(self, entry: Event, book: Book) -> list[Event]:
-        """Continue with a desk that has other settings, as if the last journal entry had asked for them."""
+        """Continue with a desk that has other settings, as if the last journal record had asked for them."""
         self.desk = continued(self.desk, book)
         for answer in self.desk.events:
             self._check_answer(entry, answer)
@@ -116,12 +116,12 @@ class Witness:
             case TradeApproved():
                 self._check_approval(answer)
             case OrderRequested():
-                assert type(entry) is ClockTicked, "only a clock tick places orders"
+                assert type(entry) is ClockTicked, "only a clock event places orders"
                 self._check_order(answer)
             case CancelRequested():
                 assert answer.order not in self._canceling, "a cancel is requested once"
                 self._canceling.add(answer.order)
-            case ActionApplied(action="split"):
+            case CorporateActionApplied(action="split"):
                 self._split |= self._approvals.keys()
                 self._unfilled |= {x.id: x.open for x in self.desk.holdings[answer.instrument].orders.working.values()}
 
@@ -186,7 +186,7 @@ class Witness:
         assert order.instrument == approval.instrument
         assert order.quantity == approval.quantity or approval.id in self._split
         assert order.reduce_only == (order.role != "entry")
-        if order.role in ("stop", "target"):
+        if order.role in ("stop", "take_profit"):
             assert (order.place_by, order.expires_at) == (0, 0), "protection lasts"
             assert self._orders[order.protects].approval == approval.id, "protection belongs to an entry"
             assert order.side != approval.side
@@ -211,7 +211,7 @@ class Witness:
         desk = self.desk
         assert self._unfilled == {x.id: x.open for each in desk.listed for x in each.orders.working.values()}
         if is_decided:
-            assert desk.due == desk.now or not desk.changed, "something is undecided, and no clock tick is due"
+            assert desk.due == desk.now or not desk.changed, "something is undecided, and no clock event is due"
             for order in map(self._orders.__getitem__, self._unfilled.keys() - self._canceling):
                 is_barred = self._halted or desk.constrained(desk.holdings[order.instrument], "stop", "close")
                 assert order.reduce_only or not is_barred, "a halt leaves an entry working"

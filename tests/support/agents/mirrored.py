@@ -109,7 +109,7 @@ class Mirrored(Scene):
         """Return the stop and the take-profit that were placed with the entry at `price`; None if it is no price."""
         entry = self.order("entry", price).id
         levels = {x.terms.role: x.expected_price() for x in self._open() if x.protects == entry}
-        return tuple(self.mirror(each) if each else None for each in (levels["stop"], levels["target"]))
+        return tuple(self.mirror(each) if each else None for each in (levels["stop"], levels["take_profit"]))
 
     def total(self, role: OrderRole) -> Decimal:
         """Return the open quantity of all orders of a role."""

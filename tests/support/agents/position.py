@@ -55,7 +55,7 @@ class Position(Scene):
         return self.change(replace(self.desk.book, exits=exits, **others))
 
     def is_quiet(self, event: Event) -> bool:
-        """Send market data, and return whether it needed no clock tick."""
+        """Send market data, and return whether it needed no clock event."""
         self.send(event)
         return self.journal[-1].id == event.id
 

@@ -24,7 +24,7 @@ from tests.support.agents.invariants import Witness
 
 E = TypeVar("E", bound=Event)
 MAX_TICKS = 100
-"""A moment that needs more clock ticks is taken to be an endless loop."""
+"""A moment that needs more clock events is taken to be an endless loop."""
 
 
 class Scene:
@@ -46,7 +46,9 @@ class Scene:
         return [answer for event in events for answer in self.moment(event)]
 
     def moment(self, *events: Event) -> list[Event]:
-        """Journal events, then the strategy's answer, then clock ticks until all is decided; return what is emitted."""
+        """Journal events, then the strategy's answer, then clock events until all is decided; return what is
+        emitted.
+        """
         desk, first = self.desk, len(self.emitted)
         self.record(*events)
         self._answer(desk.now)
@@ -110,14 +112,14 @@ class Scene:
 
 
 def journaled(event: Event, book: str, seq: int) -> Event:
-    """Return an event as a journal entry. Targets that do not say what they saw have seen all entries before."""
+    """Return an event as a journal record. Targets that do not say what they saw have seen all entries before."""
     if isinstance(event, TargetsStated) and not (event.saw or event.bar_end):
         event = replace(event, saw=seq - 1)
     return replace(event, book=book, seq=seq)
 
 
 def tick_of(desk: Desk) -> ClockTicked:
-    """Return the clock tick that ends a desk's present moment."""
+    """Return the clock event that ends a desk's present moment."""
     return ClockTicked(id=f"tick-{desk.seq}", key=desk.book.name, occurred_at=desk.now, observed_at=desk.now)
 
 

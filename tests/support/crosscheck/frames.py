@@ -32,7 +32,7 @@ YAHOO = pd.concat(STOCKS, axis=1, names=["Ticker", "Price"], sort=True).swapleve
 
 def fills(**arguments: Any) -> list[Fill]:
     """Return the symbol, the price and the signed quantity of each trade. A reversal counts as one."""
-    rows = api.replay(**FREE | arguments).fills.to_pandas()
+    rows = api.backtest(**FREE | arguments).fills.to_pandas()
     signed = rows.quantity.abs().where(rows.action.str.lower() == "buy", -rows.quantity.abs())
     sums = signed.groupby([rows.timestamp.dt.date, rows.instrument.str.partition("@")[0], rows.price]).sum()
     return [(symbol, price, round(quantity, 4)) for (_, symbol, price), quantity in sums.items()]

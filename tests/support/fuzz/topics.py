@@ -71,7 +71,7 @@ class Cluster:
         """Start a book that trades on votes and a rule, and asks a person to confirm large trades."""
         risk = {"order_pct": 50.0, "confirm_above_notional": 20_000.0}
         text = {"similar_pct": 75, "sources": ["reuters", "ann"]}
-        strategy = {"mode": "override", "rule": "ema_cross", "stop_atr": 2.0, "target_atr": 4.0}
+        strategy = {"mode": "override", "rule": "ema_cross", "stop_atr": 2.0, "take_profit_atr": 4.0}
         self.book = make_book((BTC, ETH), risk=risk, text=text, strategy=strategy, analysts={"every_min": 1})
         self.host, self.intake = BookHost("book", self.book), Intake([self.book])
         self.strategy = Follower("book", self.book)

@@ -77,7 +77,7 @@ def wrong_positions(book: Book, entries: Sequence[Event], records: Sequence[tupl
         return [f"positions without fills: {len(positions)}"] if positions else []
     last = positions.get(last_seq)
     if last is None:
-        return [f"the desk emitted no position for the fill at journal entry {last_seq}"]
+        return [f"the desk emitted no position for the fill at journal record {last_seq}"]
     if (last.quantity, last.cash) != (quantity, cash):  # type: ignore[attr-defined]
         return [f"the desk has {last.quantity} and {last.cash}, but its fills add up to {quantity} and {cash}"]  # type: ignore[attr-defined]
     return []

@@ -81,7 +81,7 @@ class Tail:
         self._consumer.assign([TopicPartition(kafka.name(topic), partition, 0) for topic in FOLLOWED])
         self.inputs: set[str] = set()
         self.seq = self.processed = 0
-        """Last journal entry that is not a clock event, and last entry processed by the desk."""
+        """Last journal record that is not a clock event, and last entry processed by the desk."""
         self.ordered: set[str] = set()
         self.answered: set[str] = set()
 

@@ -73,7 +73,7 @@ def write_live_book(
             "deadline_s": deadline_s,
         },
         "consensus": {"agree": 3},  # requires a vote, which seldom blocks a trade
-        "strategy": {"mode": "advisory", "stop_atr": 3.0, "target_atr": 6.0},
+        "strategy": {"mode": "advisory", "stop_atr": 3.0, "take_profit_atr": 6.0},
         "risk": {"order_pct": 10.0, "max_order_delay_s": max_order_delay_s},
         "venue": {"latency_ms": 5},
         "mark_every_min": 1,

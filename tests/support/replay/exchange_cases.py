@@ -93,14 +93,14 @@ def _row(rng: Random, kinds: Sequence[int], occurred_s: float) -> Row:
 
 def _order(rng: Random, name: str) -> OrderRequested:
     price = str(Decimal(rng.randint(190, 210)) / 2)
-    kind = rng.choice(["market", "limit", "stop", "target"])
+    kind = rng.choice(["market", "limit", "stop", "take_profit"])
     return order(
         name,
         rng.choice(["buy", "sell"]),
         rng.choice(["0.5", "1", "4", "0.3"]),
         limit=price if kind == "limit" else None,
         stop=price if kind == "stop" else None,
-        target=price if kind == "target" else None,
+        take_profit=price if kind == "take_profit" else None,
         reduce=rng.random() < 0.4,
         expires_s=rng.choice([None, None, None, 400.0]),
         instrument=rng.choice(IDS),
@@ -108,7 +108,7 @@ def _order(rng: Random, name: str) -> OrderRequested:
 
 
 def _protected(rng: Random, name: str) -> list[OrderRequested]:
-    """Return an entry with a stop and a target, each at a distance or at a price the market may have passed."""
+    """Return an entry with a stop and a take_profit, each at a distance or at a price the market may have passed."""
     sides: list[Side] = ["buy", "sell"]
     side, other = rng.sample(sides, 2)
     above, below = (
@@ -122,7 +122,7 @@ def _protected(rng: Random, name: str) -> list[OrderRequested]:
     )
     entry = msgspec.structs.replace(entry, expires_at=rng.choice([0, 0, ns(900) - 1]))
     stop = guard(f"{name}s", other, quantity, stop=below, entry=name, instrument=where)
-    target = guard(f"{name}t", other, quantity, target=above, entry=name, instrument=where)
+    target = guard(f"{name}t", other, quantity, take_profit=above, entry=name, instrument=where)
     return [entry, stop, target]
 
 

@@ -19,7 +19,7 @@ MODELS = ("vader", "finance", "trend")
 
 def asking(mode: Mode = "override", instruments: int = 1, *, ttl: int = 60, agree: int = 1, **changes: Any) -> Book:
     """Return a book that asks every 5 minutes; each model has an opinion and its own latency."""
-    strategy = StrategySettings(mode=mode, stop_atr=2.0, target_atr=3.0, override_confidence=0.3, bias_ttl_min=ttl)
+    strategy = StrategySettings(mode=mode, stop_atr=2.0, take_profit_atr=3.0, override_confidence=0.3, bias_ttl_min=ttl)
     latencies = dict(zip(MODELS, (900, 20, 200), strict=True))
     models = {name: ModelSettings(kind="trend", latency_ms=ms) for name, ms in latencies.items()}
     usual = {

@@ -107,7 +107,7 @@ def order(
     *,
     limit: str | None = None,
     stop: str | None = None,
-    target: str | None = None,
+    take_profit: str | None = None,
     reduce: bool = False,
     most: str | None = None,
     expires_s: float | None = None,
@@ -115,8 +115,8 @@ def order(
     instrument: str = COIN,
 ) -> OrderRequested:
     """Return an order; `send` sets its times."""
-    order_type: OrderType = "stop" if stop else "limit" if limit else "take_profit" if target else "market"
-    trigger = stop or target
+    order_type: OrderType = "stop" if stop else "limit" if limit else "take_profit" if take_profit else "market"
+    trigger = stop or take_profit
     return OrderRequested(
         id=name,
         key=instrument,
@@ -144,18 +144,18 @@ def guard(
     quantity: str | Decimal = "2",
     *,
     stop: str | None = None,
-    target: str | None = None,
+    take_profit: str | None = None,
     entry: str = "in",
     instrument: str = COIN,
 ) -> OrderRequested:
-    """Return a stop or target for an entry, at a price ("95") or away from its first fill ("5 away", "5 %")."""
-    level, _, unit = (stop or target or "").partition(" ")
+    """Return a stop or take-profit for an entry, at a price ("95") or away from its first fill ("5 away", "5 %")."""
+    level, _, unit = (stop or take_profit or "").partition(" ")
     plain = order(
-        name, side, quantity, stop=stop and level, target=target and level, reduce=True, instrument=instrument
+        name, side, quantity, stop=stop and level, take_profit=take_profit and level, reduce=True, instrument=instrument
     )
     return replace(
         plain,
-        role="stop" if stop else "target",
+        role="stop" if stop else "take_profit",
         protects=entry,
         trigger_price=None if unit else Decimal(level),
         trigger_distance=Decimal(level) if unit == "away" else None,

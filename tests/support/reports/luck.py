@@ -1,4 +1,4 @@
-"""Runs with given returns, for the verdict on luck."""
+"""Runs with given returns, for the significance test."""
 
 from __future__ import annotations
 

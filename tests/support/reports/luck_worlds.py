@@ -1,4 +1,4 @@
-"""Returns with and without skill, and what the verdict on luck claims of them."""
+"""Returns with and without skill, and what the significance test claims of them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import numpy as np
 
 from quorum.market.frame import Floats
 from quorum.reports.luck.sharpe import Record, probabilistic_sharpe
-from quorum.reports.luck.verdict import LEVEL, edges_of, judge
+from quorum.reports.luck.significance import LEVEL, edges_of, judge
 
 YEAR, TRIALS = 365, 50
 

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import yaml
 
 from quorum.market.frame import Floats
-from quorum.reports.luck.verdict import LEVEL
+from quorum.reports.luck.significance import LEVEL
 from quorum.reports.measures.sweep_outcomes import VoteDay
 from quorum.research.arena import significance
 

@@ -17,7 +17,7 @@ BOOK: dict[str, Any] = {
     "instruments": [{"id": INSTRUMENT, "lot_size": "0.001", "tick_size": "0.01"}],
     "cash": 1_000_000,
     "features": {"ema_fast": 400, "ema_slow": 1000},
-    "strategy": {"mode": "advisory", "stop_atr": 30.0, "target_atr": 60.0},
+    "strategy": {"mode": "advisory", "stop_atr": 30.0, "take_profit_atr": 60.0},
     "risk": {"order_pct": 10.0, "max_position_pct": 100.0, "max_exposure_pct": 100.0},
     "breakers": {"max_drawdown_pct": 20.0, "max_daily_loss_pct": 5.0, "flash_move_pct": 5.0},
     "venue": {"taker_bps": 10.0, "slippage_bps": 1.0, "latency_ms": 100},

@@ -23,7 +23,7 @@ FREE: dict[str, Any] = {"venue": {"taker_bps": 0, "maker_bps": 0, "slippage_bps"
 
 
 def check_signal(book: Path | None, frame: Any) -> None:
-    run = api.replay(book, bars=frame, signal=frame["wanted"], report=False, out="run", venue={"slippage_bps": 0})
+    run = api.backtest(book, bars=frame, signal=frame["wanted"], report=False, out="run", venue={"slippage_bps": 0})
     assert run.orders.column("side").to_pylist() == ["buy", "sell", "sell"]
     assert run.fills.column("price").to_pylist() == pytest.approx([100.25, 100.625, 100.875], abs=0.02)
     assert quorum("audit", "run").code == 0

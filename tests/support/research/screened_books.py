@@ -16,7 +16,7 @@ from quorum.research.books import changed_settings
 from quorum.research.experiments.sweep import SharedData
 from quorum.research.frames.archive import Frames
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.storage.book.files import build_book
 
 ROWS = 120
@@ -41,7 +41,7 @@ ANSWERS = (
     "max(side, FLAT)",
     "Want(side, stop_pct=width)",
     "Want(side * 0.5, stop_pct=width, take_profit_pct=2 * width)",
-    "Want(side, stop=bar.close * (1 - side * width / 100), target=bar.close * (1 + side * width / 50))",
+    "Want(side, stop=bar.close * (1 - side * width / 100), take_profit=bar.close * (1 + side * width / 50))",
 )
 DIP = """
 @rule
@@ -179,7 +179,7 @@ def _bars(
     return pa.table(columns).filter(is_kept), actions
 
 
-def _events(shared: SharedData, k: int, actions: list[tuple[int, str, float]]) -> Iterator[ActionTaken]:
+def _events(shared: SharedData, k: int, actions: list[tuple[int, str, float]]) -> Iterator[CorporateActionTaken]:
     """Date each action as the importers do: at the midnight before its bar, or else just after the last bar."""
     frame = Frame.joined(shared.frames, shared.frames[0].instruments)
     is_own = frame.instrument == k
@@ -188,7 +188,7 @@ def _events(shared: SharedData, k: int, actions: list[tuple[int, str, float]]) -
     for count, action, value in actions:
         at = closes[-1] + 1 if action == "delisting" else max(starts[count], closes[count - 1])
         fields: dict[str, Any] = {"key": frame.instruments[k], "action": action, "per_share": value}
-        yield ActionTaken(id=f"{k}/{at}", occurred_at=at, observed_at=at, **fields)
+        yield CorporateActionTaken(id=f"{k}/{at}", occurred_at=at, observed_at=at, **fields)
 
 
 def _signal(draw: np.random.Generator, bars: pa.Table, *, is_whole: bool) -> pa.Table:

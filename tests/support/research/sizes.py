@@ -43,7 +43,7 @@ def replayed(strategy: Any, *prices: Sequence[Row], lot: float = 1, step: str = 
         "venue": FREE,
     }
     bars = pa.concat_tables(bars_of(rows, symbol, step) for rows, symbol in zip(prices, symbols, strict=True))
-    return quorum.replay(book | settings, bars=bars, rule=strategy, report=False)
+    return quorum.backtest(book | settings, bars=bars, rule=strategy, report=False)
 
 
 def answering(*columns: Sequence[Any]) -> Any:

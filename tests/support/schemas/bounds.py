@@ -85,19 +85,20 @@ NUMBERS = {
         Leg.limit Leg.trigger Levels.take_profit_pct CheckRequested.price
         VerdictGiven.stop_price VerdictGiven.target_price ConsensusReached.stop_price ConsensusReached.target_price
         PricePart.close
-        TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
+        TradeRequested.limit_price TradeRequested.stop_price TradeRequested.take_profit_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
         PlacementStarted.stop_price PlacementChanged.trigger_price
-        PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size OrderRequested.trigger_pct
+        PlacementStarted.limit_price PlacementStarted.trigger_price CorporateActionApplied.tick_size
+        OrderRequested.trigger_pct
         OrderRequested.limit_price OrderRequested.trigger_price Trail.distance Trail.after_gain
-        TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
+        TradeApproved.stop_price TradeApproved.take_profit_price OrderRequested.trigger_distance
         TradeApproved.stop_distance
-        TradeApproved.target_distance TradeApproved.collar_price TradeProposed.trigger_price
+        TradeApproved.take_profit_distance TradeApproved.collar_price TradeProposed.trigger_price
         TradeApproved.trigger_price TradeApproved.stop_pct
-        TradeApproved.target_pct StopProposed.stop_price StopApproved.stop_price""",
+        TradeApproved.take_profit_pct StopProposed.stop_price StopApproved.stop_price""",
     "size": """
-        PlacementStarted.quantity PlacementChanged.quantity ActionApplied.lot_size
+        PlacementStarted.quantity PlacementChanged.quantity CorporateActionApplied.lot_size
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """
@@ -112,11 +113,12 @@ NUMBERS = {
     "price or zero": """
         Levels.stop Levels.take_profit
         PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price
-        ActionTaken.per_share ActionApplied.price""",
-    "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity TradeRequested.seen_position",
+        CorporateActionTaken.per_share CorporateActionApplied.price""",
+    "change": """PositionAdjusted.quantity CorporateActionApplied.held CorporateActionApplied.quantity
+        TradeRequested.seen_position""",
     "above zero": """
         CandlesPart.bar_s
-        ActionApplied.new_shares ActionApplied.old_shares
+        CorporateActionApplied.new_shares CorporateActionApplied.old_shares
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt ToolCalled.step Vote.weight TradeClosed.number Neighbour.number""",
@@ -133,7 +135,7 @@ NUMBERS = {
         ModelCallEnded.latency_ms ModelCallStarted.step OutcomeMeasured.best_pct
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
-        InstructionPart.sample ActionApplied.factor
+        InstructionPart.sample CorporateActionApplied.factor
         PricePart.texts_left_out TextPart.retellings TermsPart.opens_in_min
         ReturnsPart.peers BookValue.stale_count
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
@@ -184,7 +186,7 @@ NUMBERS = {
         TradeClosed.return_pct Neighbour.return_pct""",
     "money": """
         AccountReconciled.balance AccountReconciled.other_holding OtherHoldingChanged.quantity TradeClosed.pnl
-        OrderFilled.fee OrderFilled.market_price Clamp.value FundingPaid.amount ActionApplied.cash
+        OrderFilled.fee OrderFilled.market_price Clamp.value FundingPaid.amount CorporateActionApplied.cash
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
         EquityMarked.equity EquityMarked.cash EquityMarked.unrealised_pnl EquityMarked.realised_pnl

@@ -20,7 +20,7 @@ from msgspec import inspect
 
 from quorum.schemas.base import NS_PER_S, Event, Record
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderRequested, PositionAdjusted
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -112,7 +112,7 @@ def _complete_action(action: Event) -> Event:
 
 
 _FIXES: dict[type[Event], Callable[[Event], Event]] = {
-    ActionTaken: _complete_action,
+    CorporateActionTaken: _complete_action,
     BarClosed: _consistent_bar,
     QuoteTicked: _consistent_quote,
     OrderRequested: _consistent_order,

@@ -14,7 +14,7 @@ from quorum.ledger.money import FINEST_TICK
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Instrument
-from quorum.schemas.events.actions import ActionKind, ActionTaken
+from quorum.schemas.events.corporate_actions import ActionKind, CorporateActionTaken
 from tests.support.simulation.accounts import ZERO, Accounts
 from tests.support.simulation.hostile import NAMES, Scenario, Walk
 from tests.support.simulation.orders import Order
@@ -26,7 +26,7 @@ KINDS: tuple[ActionKind, ...] = ("split", "dividend", "delisting", "bankruptcy")
 def with_actions(scenario: Scenario) -> Scenario:
     """Return a scenario with actions between two prices, whatever is under way. Prices go on after a delisting."""
     random, old = Random(f"{scenario.seed}/actions"), scenario.frame
-    frame, actions = Frame(old.instruments, *old.columns[:-1], old.values.copy()), dict[str, ActionTaken]()
+    frame, actions = Frame(old.instruments, *old.columns[:-1], old.values.copy()), dict[str, CorporateActionTaken]()
     for k, instrument in enumerate(() if scenario.book.execution.route else scenario.book.instruments):
         if instrument.id not in NAMES:  # a pair of currencies
             continue
@@ -44,7 +44,7 @@ def with_actions(scenario: Scenario) -> Scenario:
             if price <= 0:  # no stock has such a price
                 continue
             value = 1 / factor if kind == "split" else float(f"{price * (1 - factor):.3g}")
-            actions[name] = ActionTaken(
+            actions[name] = CorporateActionTaken(
                 id=name, key=instrument.id, occurred_at=at, observed_at=at, action=kind, per_share=value
             )
             for later in rows[rows > row]:
@@ -56,7 +56,7 @@ def with_actions(scenario: Scenario) -> Scenario:
 class Action:
     """One action, worked out from the input alone."""
 
-    def __init__(self, event: ActionTaken, instrument: Instrument) -> None:
+    def __init__(self, event: CorporateActionTaken, instrument: Instrument) -> None:
         self._event, self._instrument = event, instrument
         self._new, self._old = (
             Fraction(event.per_share if event.action == "split" else 1).limit_denominator(1000).as_integer_ratio()

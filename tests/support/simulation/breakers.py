@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.decisions import BreakerAction, BreakerReset, BreakerTripped
+from quorum.schemas.events.decisions import BreakerReset, BreakerResponse, BreakerTripped
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
 from tests.support.simulation.accounts import Violation
 from tests.support.simulation.hostile import Run, Scenario
@@ -34,9 +34,9 @@ def with_breakers(scenario: Scenario) -> Scenario:
     }
     settings = replace(scenario.book.breakers, **dict(random.sample(sorted(limits.items()), 3)))
     rules = [rule for rule in BREAKERS if settings.limit(rule)]
-    actions = {rule: random.choice(get_args(BreakerAction)) for rule in rules}
+    actions = {rule: random.choice(get_args(BreakerResponse)) for rule in rules}
     resets = {rule: random.choice((*get_args(Reset), "cooldown", "cooldown")) for rule in rules}
-    return scenario._replace(book=replace(scenario.book, breakers=replace(settings, actions=actions, resets=resets)))
+    return scenario._replace(book=replace(scenario.book, breakers=replace(settings, responses=actions, resets=resets)))
 
 
 def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case per event type
@@ -56,7 +56,7 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
         for event in events:
             match event:
                 case BreakerTripped():
-                    actions[event.rule, event.key] = event.action
+                    actions[event.rule, event.key] = event.response
                 case BreakerReset():
                     del actions[event.rule, event.key]
                 case PositionChanged():

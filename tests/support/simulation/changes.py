@@ -58,7 +58,7 @@ class ChangeChecker(Checker):
         self._expected_refusal = ""
         self._before = book
         self._effects_until: float = 0
-        """The last journal entry whose answers follow from new settings alone."""
+        """The last journal record whose answers follow from new settings alone."""
         self._time_limits: dict[str, int] = {}
         """By instrument, the time at which the strategy's last target ends."""
         self._handlers |= {
@@ -168,7 +168,7 @@ class ChangeChecker(Checker):
         # Orders that are under way keep the latency of their time.
         self.latency_ns = max(self.latency_ns, book.venue.latency_ms * NS_PER_MS)
         decides_alike = all(getattr(book, name) == getattr(self.book, name) for name in DECIDING)
-        self._effects_until = inf if decides_alike else event.seq  # the next clock tick ends them
+        self._effects_until = inf if decides_alike else event.seq  # the next clock event ends them
         self._before = self.book
         self.book = book
 

@@ -31,7 +31,6 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -40,6 +39,7 @@ from quorum.schemas.events.control import (
     TradeConfirmed,
     TradeRequested,
 )
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import (
     BreakerReset,
     BreakerTripped,
@@ -109,7 +109,7 @@ class Checker:
         self.bars: dict[tuple[str, int], BarClosed] = {}
         """Bars by instrument and end. A fill may be journaled before its bar."""
         self.turned_at: dict[str, int] = {}
-        """By instrument, the journal entry at which the strategy has last changed sides."""
+        """By instrument, the journal record at which the strategy has last changed sides."""
         self.has_one_size = book.strategy.rule in ("ema_cross", "none")
         """Whether the strategy only ever asks for a full position."""
         self._intents = Intents(book)
@@ -136,7 +136,7 @@ class Checker:
         self._confirmed: dict[str, ConfirmationRequested] = {}
         """By proposal, the confirmations that no approval has used."""
         self.asking: dict[tuple[str, str], int] = {}
-        """By rule and key, the journal entry since which a breaker asks for confirmation."""
+        """By rule and key, the journal record since which a breaker asks for confirmation."""
         self.put_to_person: set[str] = set()
         """The proposals for which a confirmation was requested."""
         self.votes: dict[str, ConsensusReached] = {}
@@ -159,7 +159,7 @@ class Checker:
             OrderRequested: self._on_order,
             CancelRequested: self._on_cancel,
             OrderFilled: self._on_filled,
-            ActionTaken: self._on_action,
+            CorporateActionTaken: self._on_action,
             FundingPaid: self._on_funding,
             PositionAdjusted: self._on_adjusted,
             OrderRejected: self._on_end,
@@ -256,8 +256,8 @@ class Checker:
         return [order for order in self.orders.values() if order.request.instrument == instrument]
 
     def _halt(self, what: str, event: Event) -> None:
-        if isinstance(event, BreakerTripped) and event.action in ("ask", "alert"):
-            if event.action == "ask":
+        if isinstance(event, BreakerTripped) and event.response in ("ask", "alert"):
+            if event.response == "ask":
                 self.asking.setdefault((event.rule, event.key), event.seq)
             return
         key = event.key if isinstance(event, BreakerTripped) else self.book.name
@@ -462,7 +462,7 @@ class Checker:
     def _on_funding(self, paid: FundingPaid) -> None:
         self._realised = self.accounts.fund(paid)
 
-    def _on_action(self, event: ActionTaken) -> None:
+    def _on_action(self, event: CorporateActionTaken) -> None:
         name, instrument = event.key, next(each for each in self.book.instruments if each.id == event.key)
         if name in self._delisted:
             return

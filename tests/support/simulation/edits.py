@@ -43,7 +43,7 @@ ONE_OF: dict[str, tuple[Any, ...]] = {
     "strategy.override_confidence": (0.3, 0.9),
     "strategy.hold_exits": (True, False),
     "strategy.stop_atr": (None, 0.5, 2.0),
-    "strategy.target_atr": (None, 0.5, 5.0),
+    "strategy.take_profit_atr": (None, 0.5, 5.0),
     "features.bar_s": (60, 300),
     "features.ema_fast": (1, 2, 3),
     "features.ema_slow": (4, 8),

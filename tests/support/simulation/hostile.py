@@ -114,12 +114,12 @@ class Run(NamedTuple):
 
     @property
     def journal(self) -> list[Event]:
-        """The journal entries."""
+        """The journal records."""
         return [entry for entry, *_ in self._moments()]
 
     @property
     def answers(self) -> list[list[Event]]:
-        """For each journal entry, the events that follow from it."""
+        """For each journal record, the events that follow from it."""
         return [answers for _, *answers in self._moments()]
 
     def _moments(self) -> Iterator[list[Event]]:
@@ -278,7 +278,7 @@ def _book(random: Random, instruments: list[dict[str, Any]], minutes: int) -> Bo
             "override_confidence": 0.6,
             "hold_exits": random.random() < 0.3,
             "stop_atr": maybe(random, 0.7, 0.5, 1.0, 2.0, 5.0),
-            "target_atr": maybe(random, 0.4, 0.5, 2.0, 5.0),
+            "take_profit_atr": maybe(random, 0.4, 0.5, 2.0, 5.0),
         },
         "risk": {
             "order_pct": order_pct,
@@ -376,7 +376,7 @@ def with_manual_trades(scenario: Scenario) -> Scenario:
         terms: dict[str, Any] = {"target": target, "needs_confirmation": random.random() < 0.5}
         if target != "flat":
             terms["max_quantity"] = maybe(random, 0.5, *(instrument.lot_size * n / 2 for n in (1, 7, 2_001, 10**9)))
-            for name, chance, away in (("stop", 0.8, -side), ("target", 0.3, side), ("limit", 0.3, -side / 10)):
+            for name, chance, away in (("stop", 0.8, -side), ("take_profit", 0.3, side), ("limit", 0.3, -side / 10)):
                 levels = (price * (1 + away * part) for part in (-0.01, 0.002, 0.02, 0.05, 0.2, 0.9))
                 terms[f"{name}_price"] = maybe(random, chance, *levels)
         sender: dict[str, Any] = {"key": "hostile", "operator": "ann", "occurred_at": at, "observed_at": at}

@@ -147,7 +147,7 @@ class Intents:
         if call.side == order.sign and not call.is_kept_flat:
             call.answered = isinstance(event, OrderFilled) or (call.answered and bool(order.fills))
             approval = order.decision and order.decision.approval
-            has_fixed_level = approval and (approval.stop_price or approval.target_price)
+            has_fixed_level = approval and (approval.stop_price or approval.take_profit_price)
             if isinstance(event, OrderCanceled) and event.reason == PASSED and has_fixed_level:
                 call.answered |= order.request.order_type == "market" and order.cancel_at is None
 

@@ -20,9 +20,9 @@ FLOOD = 25
 ANSWERS = {
     "grid": "[Want(side * i / 4, limit=close - away * (i - rung), stop_pct=9 * pct) for i in range(5) if i != rung]",
     "safety orders": """[
-        Want(side * 0.25, stop_pct=6 * pct, target_pct=pct),
-        Want(side * 0.5, limit=entry - away, target_pct=pct),
-        Want(side, limit=entry - 3 * away, target_pct=pct),
+        Want(side * 0.25, stop_pct=6 * pct, take_profit_pct=pct),
+        Want(side * 0.5, limit=entry - away, take_profit_pct=pct),
+        Want(side, limit=entry - 3 * away, take_profit_pct=pct),
     ]""",
     "pyramid": "[Want(side * i / 3, trigger=close + i * away, stop=close + (i - 2) * away) for i in range(1, 4)]",
     "either way": """[
@@ -34,10 +34,12 @@ ANSWERS = {
         Want(side * 0.5, limit=close + away, stop=entry - away),
         Want(FLAT, limit=close + 3 * away),
     ]""",
-    "moving levels": "Want(side, stop=close - away * (1 + dice % 4), target=close + away * (dice % 5 - 1))",
+    "moving levels": "Want(side, stop=close - away * (1 + dice % 4), take_profit=close + away * (dice % 5 - 1))",
     "resizing": "Want(side * (1 + dice % 5) / 5, stop_pct=3 * pct, trail_pct=5 * pct)",
     "limit exit": "Want(FLAT, limit=close + away, bars=2) if held.side else Want(side, limit=close, stop_pct=2 * pct)",
-    "no levels": "Want(side, stop=REMOVE, target=REMOVE) if held.side else Want(side, stop_pct=pct, target_pct=pct)",
+    "no levels": (
+        "Want(side, stop=REMOVE, take_profit=REMOVE) if held.side else Want(side, stop_pct=pct, take_profit_pct=pct)"
+    ),
     "flat": "FLAT",
 }
 COUNTING_ANSWERS = {

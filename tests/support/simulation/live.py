@@ -1,4 +1,4 @@
-"""Hosts a scenario as a live book: one journal entry at a time, with its strategy's host and a simulated venue."""
+"""Hosts a scenario as a live book: one journal record at a time, with its strategy's host and a simulated venue."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ from tests.support.simulation.options import OPERATOR_KEY
 from tests.support.simulation.outside import Candidates, operators_answer
 
 MAX_TICKS = 200
-"""A moment that needs more clock ticks is taken to be an endless loop."""
+"""A moment that needs more clock events is taken to be an endless loop."""
 COMMAND, VENUE, VERDICT, MARKET, OTHER, CLOCK = range(6)
 """Order of inputs that are observed at the same time."""
 CHANGES = 80
@@ -65,7 +65,7 @@ class LiveHost:
 
     def __init__(self, scenario: Scenario) -> None:
         self.events: list[Event] = []
-        """Each journal entry, followed by the events derived from it."""
+        """Each journal record, followed by the events derived from it."""
         self._scenario = scenario
         self._book = scenario.book
         self._frame = scenario.frame
@@ -126,7 +126,7 @@ class LiveHost:
         return set(self._random(option).choices(range(len(self._frame)), k=number))
 
     def _change(self, row: int) -> None:
-        """Request new settings between two clock ticks, so that the log shows what they alone have caused."""
+        """Request new settings between two clock events, so that the log shows what they alone have caused."""
         book = edited(self._random("change", row), self._book, (*self._scenario.book.instruments, SPARE))
         self._tick()
         before = self._running.snapshot()

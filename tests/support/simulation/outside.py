@@ -26,7 +26,9 @@ ACTIONS: tuple[Action, ...] = ("BUY", "BUY", "SELL", "SELL", "HOLD")
 
 
 class RandomModels:
-    """Fake models with random answers: mostly the same for one question, sometimes with absurd stops and targets."""
+    """Fake models with random answers: mostly the same for one question, sometimes with absurd stops and
+    take-profits.
+    """
 
     def __init__(self, seed: int) -> None:
         self._seed = seed

@@ -64,7 +64,7 @@ def with_portfolio(scenario: Scenario) -> Scenario:
     rule = portfolio_file(body, inputs, terms)
     book = replace(
         book,
-        strategy=replace(book.strategy, rule=rule, mode=mode, stop_atr=None, target_atr=None, hold_exits=False),
+        strategy=replace(book.strategy, rule=rule, mode=mode, stop_atr=None, take_profit_atr=None, hold_exits=False),
         risk=replace(book.risk, sizing="fixed_fraction", order_quantity=None, min_reward_to_risk=None),
         execution=replace(book.execution, route=False),
         exits=ExitSettings(),

@@ -42,7 +42,7 @@ def unprotected(
 ) -> Iterator[Violation]:
     """Yield violations: a position unprotected, open beyond its stop, or open after the kill switch.
 
-    With `restated`, the check begins at that journal entry, a split or a delisting, with that position.
+    With `restated`, the check begins at that journal record, a split or a delisting, with that position.
     """
     instrument_orders = [order for order in orders if order.request.instrument == instrument.id]
     if any(order.fills for order in instrument_orders):
@@ -86,7 +86,7 @@ class Position:
         self._resolution = max(self._resolution, RESOLUTION[type(row)])
 
     def begin_at(self, seq: int, held: Decimal) -> None:
-        """Skip the fills before a journal entry, which are in other shares."""
+        """Skip the fills before a journal record, which are in other shares."""
         self._left = {name: order.request.quantity - order.filled for name, order in self._by_id.items()}
         for _, _, order, fill in self._fills[::-1]:
             if fill.seq > seq:

@@ -107,7 +107,7 @@ def _is_too_small(event: TradeRejected, checker: Checker) -> bool:
 
 def _measures_volatility(_: TradeRejected, checker: Checker) -> bool:
     book = checker.book
-    return bool(book.strategy.stop_atr or book.strategy.target_atr or book.risk.sizing != "fixed_fraction")
+    return bool(book.strategy.stop_atr or book.strategy.take_profit_atr or book.risk.sizing != "fixed_fraction")
 
 
 def _is_room_being_made(event: TradeRejected, checker: Checker) -> bool:
@@ -145,7 +145,7 @@ REASONS: dict[str, Callable[[TradeRejected, Checker], object]] = {
     "too small": _is_too_small,
     "outside the price collar": lambda _, checker: checker.limits["collar_last_bps"],
     "the price has passed the stop": _has_passed,
-    "the price has passed the target": _has_passed,
+    "the price has passed the take-profit": _has_passed,
     "the stop is too wide": lambda _, checker: checker.book.sets_stop or checker.book.strategy.code,
     "risk rule": lambda _, checker: checker.book.risk.code,
     "too few similar trades": lambda _, checker: checker.book.rag,

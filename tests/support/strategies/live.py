@@ -26,7 +26,7 @@ class LiveBook:
         self.answer()
 
     def journal(self, *events: Event) -> list[Event]:
-        """Journal the inputs of a moment, and the clock ticks that they call for."""
+        """Journal the inputs of a moment, and the clock events that they call for."""
         first = len(self.emitted)
         self.running.restore(self.running.snapshot())
         if saved := self.follower.snapshot():

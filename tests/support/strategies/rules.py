@@ -38,7 +38,7 @@ EVERYTHING = rule_file(
         terms = Want(side * 0.5, stop=bar.close * (1 - side * 0.002), minutes=12, reason="a strong move")
         return terms, state._replace(a=state.a + 1)
     if not last and int(state.a) % 3 != 1 and gap > 0:
-        return Want(LONG, target=bar.close * 1.002, limit=bar.low), State(state.a + 1, bar.weekday)
+        return Want(LONG, take_profit=bar.close * 1.002, limit=bar.low), State(state.a + 1, bar.weekday)
     return FLAT if last * score < -0.7 else last
     """,
     'state=State(), score=surprise(), strengths=across(rsi(5)), gap=(close - sma(3)).every("5m").of("ETH"),'

@@ -129,7 +129,7 @@ class Honest:
         return any(order.order_type == "market" and not order.reduce_only for order in self.open.values())
 
     def level(self, order: OrderRequested) -> Decimal | None:
-        """Return the price at which a stop or target triggers, or None while there is nothing to protect."""
+        """Return the price at which a stop or take-profit triggers, or None while there is nothing to protect."""
         if order.protects and order.protects not in self.opened:
             return None
         if order.trigger_pct:
@@ -150,7 +150,7 @@ class Honest:
             self.end(order.id, "nothing left that it may trade")
 
     def end_entry(self, order: str) -> None:
-        self.end(order, "its stop or target has traded")
+        self.end(order, "its stop or take-profit has traded")
 
     def max_fill(self, order: OrderRequested, price: Decimal) -> Decimal:
         """Return the most that an order may trade: what is left to close, or what its own limits allow."""
@@ -510,7 +510,7 @@ class ClosesOtherRungs(Honest):
 
 class LosesMovedTargets(Honest):
     def level(self, order: OrderRequested) -> Decimal | None:
-        return None if order.exit_kind == "rule_target" else super().level(order)
+        return None if order.exit_kind == "rule_take_profit" else super().level(order)
 
 
 class LosesMovedStops(Honest):

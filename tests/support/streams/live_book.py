@@ -45,7 +45,7 @@ class LiveBook(BookHost):
         return emitted
 
     def record(self, *events: Event) -> list[Event]:
-        """Journal events and a clock tick while the strategy is down."""
+        """Journal events and a clock event while the strategy is down."""
         entries = [self._entries.entry(each, self.name) for each in events]
         self._entries.end_moment(self.name, entries)
         self.journal += entries

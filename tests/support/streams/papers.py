@@ -102,7 +102,7 @@ def replayed(seed: int, minutes: int = 400, *, engine: type[Engine] = LiveOrder,
 
 
 def simulate(case: Case) -> History:
-    """Send a case's orders to its market; row k is journal entry k."""
+    """Send a case's orders to its market; row k is journal record k."""
     commands: dict[int, list[Command]] = {max(after, 1): [] for after in case.commands}
     for after, each in case.commands.items():
         commands[max(after, 1)] += each

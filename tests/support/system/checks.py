@@ -24,7 +24,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
@@ -236,7 +236,7 @@ class BookChecks:
                 yield "lost", f"order {order.id} of {self.book.name} has no answer"
 
         # A split changes the size of the orders that it finds. `limits` checks the quantities of their later fills.
-        splits = [each for each in self.entries if isinstance(each, ActionTaken) and each.action == "split"]
+        splits = [each for each in self.entries if isinstance(each, CorporateActionTaken) and each.action == "split"]
         restated = {
             fill.id
             for split in splits
@@ -310,7 +310,7 @@ class BookChecks:
         for n, event in enumerate(self.log):
             if n > end and event.seq > self.log[end].seq:
                 break
-            if isinstance(event, ActionTaken) and event.action == "split":
+            if isinstance(event, CorporateActionTaken) and event.action == "split":
                 split_at[event.key] = event.occurred_at
             elif isinstance(event, BreakerTripped | BreakerReset) and event.rule == "invariant":
                 is_halted = isinstance(event, BreakerTripped)

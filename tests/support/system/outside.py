@@ -18,7 +18,7 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events import control
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF
@@ -95,7 +95,7 @@ class Senders:
         price, value = self._prices[STOCK], self._kernel.rng.choice([2.0, 1.5, 0.25])
         self._prices[STOCK] = price / value if action == "split" else price - value
         self._kernel.sleep(0.1)
-        self._send(ActionTaken, STOCK, action=action, per_share=value)
+        self._send(CorporateActionTaken, STOCK, action=action, per_share=value)
 
     def _command(self, book: Book) -> None:
         rng = self._kernel.rng
@@ -114,7 +114,7 @@ class Senders:
         kernel = self._kernel
         self._sent += 1
         event = kind(id=f"input-{self._sent}", key=key, occurred_at=kernel.now, observed_at=kernel.now, **fields)
-        is_punctual = isinstance(event, control.Command | ActionTaken)
+        is_punctual = isinstance(event, control.Command | CorporateActionTaken)
         symptom = self._errors.draw("bad inputs", "duplicate input", *["late input", "garbage"] * (not is_punctual))
         if symptom != "late input":
             self._append((event, encode(event)))

@@ -124,7 +124,7 @@ def _with_portfolio(book: Book) -> Book:
     """Return a book that opens, resizes and closes positions by weight."""
     body = "return {each: 0.14 if gain[each] > 0 else 0.05 * (day.held.get(each, 0) > 0.1) for each in gain}"
     rule = portfolio_file(body, "gain=across(roc(1))", 'every="2 bars", tolerance_pct=1')
-    return replace(book, strategy=replace(book.strategy, rule=rule, stop_atr=None, target_atr=None))
+    return replace(book, strategy=replace(book.strategy, rule=rule, stop_atr=None, take_profit_atr=None))
 
 
 def _book(rng: Random, kind: str, partition: int) -> Book:
@@ -138,7 +138,7 @@ def _book(rng: Random, kind: str, partition: int) -> Book:
         "instruments": [{"id": each, **sizes} for each in instruments],
         "features": {"bar_s": 2, "ema_fast": 2, "ema_slow": 3, "rsi": 2, "atr": 2},
         "text": {"keys": ["BTC"]},
-        "strategy": {"mode": "advisory", "stop_atr": rng.choice([1, 3]), "target_atr": rng.choice([2, 6])},
+        "strategy": {"mode": "advisory", "stop_atr": rng.choice([1, 3]), "take_profit_atr": rng.choice([2, 6])},
         "risk": {"order_pct": 20, "max_exposure_pct": rng.choice([30, 100]), "manual_trades": True},
         "venue": {"latency_ms": rng.choice([5, 100, 1_500])},
         "mark_every_min": 1,

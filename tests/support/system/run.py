@@ -42,8 +42,8 @@ SETTLE_S = 400
 LAST_INPUT_S = 20
 """How long a late input may follow the last step of the market."""
 COUNTED_EVENTS = """
-    OrderRequested OrderFilled OrderRejected OrderCanceled BacklogFound VerdictGiven VerdictFailed ActionApplied
-    TargetsStated
+    OrderRequested OrderFilled OrderRejected OrderCanceled BacklogFound VerdictGiven VerdictFailed
+    CorporateActionApplied TargetsStated
 """.split()
 
 

@@ -57,7 +57,7 @@ BOOKS: dict[str, dict[str, Any]] = {
         "strategy": {"rule": "ema_cross", "stop_atr": 5},
         "exits": {"trail_atr": 5},
         "risk": PATIENT,
-        "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
+        "breakers": {"max_move_pct": 30, "move_window_min": 60, "responses": {"fast_move": "close"}},
         "rag": {},
     },
     "paused": {
@@ -202,7 +202,7 @@ def open_positions(session: Upgrade) -> None:
     live, executor = session.start_all()
     session.move({ETH: 200, SOL: 50, SPOT.instrument: float(PRICE)}, *({BTC: x} for x in (97, 98, 99, 100)))
     session.trade("long")
-    session.ask_for("voting", instrument=ETH, target="short", stop_price=210.0, target_price=196.0)
+    session.ask_for("voting", instrument=ETH, target="short", stop_price=210.0, take_profit_price=196.0)
     session.ask_for("voting", instrument=SOL, target="long", stop_price=45.0, needs_confirmation=True)
     session.send_events([news(0, "Ether falls after a weak week of trading", key="ETH")])
     session.wait_until_settled(*session.running)
@@ -289,4 +289,4 @@ def _audited(session: Upgrade, book: str) -> str:
     export(KafkaLog(session.kafka), book, run)
     audited = audit(run)
     assert not audited.not_checked
-    return f"{book}: {audited.derived_events:,} events rebuilt from {audited.journal_entries:,} journal entries"
+    return f"{book}: {audited.derived_events:,} events rebuilt from {audited.journal_entries:,} journal records"

@@ -19,7 +19,7 @@ const LABELS = {
   "exits.trail_pct": "Trailing stop, %",
   "strategy.mode": "How rule and votes combine",
   "strategy.stop_atr": "Stop-loss, ATRs",
-  "strategy.target_atr": "Take-profit, ATRs",
+  "strategy.take_profit_atr": "Take-profit, ATRs",
   "strategy.bias_ttl_min": "A vote is valid for, minutes",
   "strategy.hold_exits": "A HOLD vote closes the position",
   "strategy.rule": "Rule",

@@ -63,13 +63,13 @@ export function timeForm({ id, state, last_at }) {
   );
 }
 
-/** Show a journal entry. Unless it is in view, the chart follows it, at the same zoom. */
+/** Show a journal record. Unless it is in view, the chart follows it, at the same zoom. */
 function show(seq, isInView) {
   const { from, to } = current();
   return adjust({ seq, trade: null, ...(from && !isInView && { span: to - from, from: null, to: null }) });
 }
 
-/** Show the last journal entry by a time, in seconds. */
+/** Show the last journal record by a time, in seconds. */
 export function moveTo(seconds, isInView) {
   const { book } = current();
   get(bookPath(book, "state"), { at: BigInt(seconds) * BigInt(format.NS_PER_S) })

@@ -1,4 +1,4 @@
-// A book over time. `seq` in the URL is the journal entry that is shown; without it, the page follows the newest.
+// A book over time. `seq` in the URL is the journal record that is shown; without it, the page follows the newest.
 
 import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";

@@ -109,9 +109,9 @@ function columns(chosen) {
 }
 
 function studyItem([study, listed]) {
-  const { kind, verdict, candidates } = listed;
+  const { kind, significance, candidates } = listed;
   return h("li", { key: study },
     h("a", { href: url({ page: "study", study }) }, name(bookName(study))), " ",
-    badge(`${kind} of ${format.count(candidates)}`), editButton({ ...listed, id: study }), noteOf(listed), caption(prose(verdict)),
+    badge(`${kind} of ${format.count(candidates)}`), editButton({ ...listed, id: study }), noteOf(listed), caption(prose(significance)),
   );
 }

@@ -1,4 +1,4 @@
-// A sweep, an experiment or an arena: its verdict on luck, a heat map over two of its settings, and its candidates.
+// A sweep, an experiment or an arena: its significance test, a heat map over two of its settings, and its candidates.
 // A sweep keeps no logs, so one of its rows is replayed when it is opened for the first time.
 
 import { apiUrl, bookName, post, recent } from "../lib/api.js";
@@ -70,12 +70,12 @@ export async function studyPage(route) {
     ? "Open a row to see its trades and its chart. It is replayed once, which does not count as another attempt."
     : prose(study.is_replayable
       ? "To see a row's trades, replay it: `quorum replay FOLDER --row 1`."
-      : "The strategy was a function in a notebook. To see a row's trades, call `quorum.replay` there with its settings.");
+      : "The strategy was a function in a notebook. To see a row's trades, call `quorum.backtest` there with its settings.");
   return [
     heading(name(bookName(route.study)), `${format.words(study.kind)} of ${format.plural(rows.length, isSweep ? "run" : "candidate")}`,
       listed && editButton({ ...listed, id: route.study })),
     listed && noteOf(listed),
-    card("Could it be luck?", h("p", prose(study.verdict)), caveats(study.caveats.map(labelled))),
+    card("Could it be luck?", h("p", prose(study.significance)), caveats(study.caveats.map(labelled))),
     heatMap(rows, labels, metrics, route, open),
     (jobs.length > 0 || error) && h("section.card.floating", { "aria-label": "Opening a row" }, jobList(jobs),
       error && [failure(error), h("div.controls", button("Close", () => (opening = {}) && refresh()))]),

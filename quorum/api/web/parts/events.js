@@ -9,7 +9,7 @@ const TROUBLE = /Rejected|Tripped|Flagged|Kill|Paused|Declined|(Processing|Rule|
 
 /**
  * Return the URL that opens the causes of an event or an id. `book` is needed on pages that show several books.
- * The journal entry is part of it, because a text from outside can carry the id of another event.
+ * The journal record is part of it, because a text from outside can carry the id of another event.
  */
 export function whyUrl(event, book) {
   return urlWith({ why: event.id ?? event, entry: event.seq || null, ...(book && { of: book }) });
@@ -22,7 +22,7 @@ export function whyLink(event, label, book) {
 
 export const kind = (event) => h("b.kind", { class: TROUBLE.test(event.type) && "down" }, format.words(event.type));
 
-/** List `{ event, sentence }` entries. Those of journal entry `seq` are highlighted. */
+/** List `{ event, sentence }` entries. Those of journal record `seq` are highlighted. */
 export function eventList(entries, seq) {
   return h("ol.events", entries.map(({ event, sentence }) =>
     h("li", { key: event.id },

@@ -26,9 +26,9 @@ const votes = (event) => h("div", event.votes.map(vote));
 export const levels = (event) => ({
   Limit: optional(event.limit_price, format.price),
   Stop: optional(event.stop_price, format.price),
-  Target: optional(event.target_price, format.price),
+  "Take-profit": optional(event.take_profit_price ?? event.target_price, format.price),
   "Stop distance": optional(event.stop_distance, format.price),
-  "Target distance": optional(event.target_distance, format.price),
+  "Take-profit distance": optional(event.take_profit_distance, format.price),
 });
 
 const market = (part) => facts({

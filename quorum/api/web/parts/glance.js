@@ -62,7 +62,7 @@ export function lockNotes(book, { manual, locked }) {
 /** Build the row of figures. Without `health`, the age of the data is as of the state's own time. */
 export function figures(book, state, health) {
   const { max_drawdown_pct: limit, model_budget_today_usd: budget, breakers } = state;
-  const isHeld = breakers.some((breaker) => breaker.action !== "alert");
+  const isHeld = breakers.some((breaker) => breaker.response !== "alert");
   const named = ({ rule, action }) => format.words(rule) + (action && action !== "stop" ? ` (${action})` : "");
   const listed = state.instruments.filter((each) => each.priced_at && !each.is_delisted);
   const oldest = listed.length && Math.min(...listed.map((each) => each.priced_at));

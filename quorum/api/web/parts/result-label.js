@@ -70,7 +70,7 @@ function confirmDeleting(results) {
     [
       !isOne && h("p.subject", results.map(({ id }) => bookName(id)).join(", ")),
       h("p", "The results are removed from the disk. This cannot be undone."),
-      caption("Books, data, paid answers and your own files are kept. The verdict on luck still counts what you have tried."),
+      caption("Books, data, paid answers and your own files are kept. The significance test still counts what you have tried."),
     ],
     h("button.primary.danger", "Delete"), remove);
   dialog.addEventListener("close", () => dialog.open || showKept(remaining.splice(0)));

@@ -28,7 +28,7 @@ const MARKS = {
   dividend: action("D", "hold"), split: { ...action("S", "c1"), offset: -62 }, delisting: action("X", "loss"),
 };
 const BOXES = {
-  stop: { layer: "stops", colour: "loss" }, target: { layer: "stops", colour: "profit" },
+  stop: { layer: "stops", colour: "loss" }, take_profit: { layer: "stops", colour: "profit" },
   limit: { layer: "stops", colour: "price" }, closed: { layer: "sessions", colour: "hold", alpha: 0.15 },
   bullish: { layer: "zones", colour: "profit", alpha: 0.16 }, bearish: { layer: "zones", colour: "loss", alpha: 0.16 },
   neutral: { layer: "zones", colour: "c6", alpha: 0.1 },

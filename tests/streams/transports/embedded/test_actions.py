@@ -13,8 +13,8 @@ from quorum.connectors.feeds.settings import ActionsFeed
 from quorum.display.formats import day
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.workers.feeds.corporate_action_feed import Actions
@@ -45,7 +45,7 @@ def test_a_listed_split_and_dividend_count_once_and_the_stop_follows(tmp_path: P
             feed = open_feed("listed", ActionsFeed(path=str(path), instrument=BTC, tz="UTC"))
             assert isinstance(feed, Actions)
             feed.publish(Mock(now=lambda: rig.now, put=rig.send))
-            rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=4.0))
+            rig.send(CorporateActionTaken(**rig.stamp(), key=BTC, action="split", per_share=4.0))
             rig.trade(2, 249.5)
             rig.restart()
         changes = [(float(each.quantity), float(each.realised_pnl)) for each in rig.events(PositionChanged)]
@@ -62,9 +62,9 @@ def test_a_late_split_halts_the_book_and_divides_no_price_twice(price: float, ap
         go_long(rig)
         late = {"occurred_at": rig.now + NS_PER_S // 2}
         rig.trade(2, price)
-        rig.send(ActionTaken(**rig.stamp() | late, key=BTC, action="split", per_share=1000 / price))
+        rig.send(CorporateActionTaken(**rig.stamp() | late, key=BTC, action="split", per_share=1000 / price))
         rig.settle()
-        assert [each.factor for each in rig.events(ActionApplied)] == applied
+        assert [each.factor for each in rig.events(CorporateActionApplied)] == applied
         assert "invariant" in {each.rule for each in rig.events(BreakerTripped)}
 
 
@@ -74,6 +74,6 @@ def test_a_fill_that_a_split_overtakes_halts_the_book() -> None:
         rig.command(TradeRequested, instrument=BTC, target="long", max_quantity=Decimal(2), stop_price=996.0)
         rig.settle()
         rig.trade(4, 1000.0)
-        rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=1.5))
+        rig.send(CorporateActionTaken(**rig.stamp(), key=BTC, action="split", per_share=1.5))
         rig.trade(4, 667.0)
         assert any("in old shares" in each.text for each in rig.events(AlertRaised))

@@ -20,7 +20,7 @@ from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.targets import TargetsStated
@@ -96,8 +96,10 @@ def undisturbed() -> list[Event]:
     for n, close in enumerate(CLOSES):
         at = time_on(DAYS[n])
         terms: Any = {"id": str(n), "key": KEY, "occurred_at": at, "observed_at": at}
-        events += [ActionTaken(**terms, action="split", per_share=4.0)] if n == SPLIT_DAY else []
-        events += [ActionTaken(**terms, action="dividend", per_share=float(DIVIDENDS[n]))] if n in DIVIDENDS else []
+        events += [CorporateActionTaken(**terms, action="split", per_share=4.0)] if n == SPLIT_DAY else []
+        events += (
+            [CorporateActionTaken(**terms, action="dividend", per_share=float(DIVIDENDS[n]))] if n in DIVIDENDS else []
+        )
         events.append(bar_of([at // NS_PER_DAY * 86_400_000, *[close] * 4, 1], KEY, NS_PER_DAY, 0))
     return events
 

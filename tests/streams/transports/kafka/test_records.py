@@ -1,4 +1,4 @@
-"""No bytes make the readers of records raise, and only a sequencer's records count as journal entries."""
+"""No bytes make the readers of records raise, and only a sequencer's records count as journal records."""
 
 from __future__ import annotations
 

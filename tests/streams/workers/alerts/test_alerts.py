@@ -273,7 +273,7 @@ FORGED = [
 @pytest.mark.parametrize("rule", BREAKERS)
 @pytest.mark.parametrize("action", EFFECTS)
 def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
-    book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
+    book = replace(BOOK, breakers=replace(BOOK.breakers, responses={rule: action}))
     tripped, raised = emitted(board.trip, rule, 5.2, book=book)
     assert isinstance(raised, AlertRaised)
     assert (kind_of(raised), len(kinds_of(tripped, raised))) == (None, 1)

@@ -200,13 +200,13 @@ def test_a_lake_with_sound_manifests_and_forged_events_fails(rig: Rig, tmp_path:
     topics = topics_of(rig)
     journal, (first, *orders), fill = topics["journal"], topics["orders"], rig.entries(OrderFilled)[0]
     forgeries: dict[str, Topics] = {
-        f"orders.jsonl differs at journal entry {first.seq}": {
+        f"orders.jsonl differs at journal record {first.seq}": {
             "orders": [replace(first, quantity=first.quantity * 2), *orders]
         },
         "the log lacks some events": {"orders": orders},
         "does not emit": {"orders": [first, *orders, replace(orders[-1], id="added")]},
         '"quantity":"12345"': {"orders": [first, *orders, replace(first, quantity=Decimal(12_345))]},
-        f"differs at journal entry {fill.seq}": {
+        f"differs at journal record {fill.seq}": {
             "journal": [replace(x, price=x.price + 1) if x == fill else x for x in journal]
         },
         "missing between 0 and 10": {"journal": journal[9:]},
@@ -234,7 +234,7 @@ def test_orders_are_not_proven_by_blaming_them_on_another_release(rig: Rig, tmp_
     forged = {"books": [*topics["books"], claim], "orders": [replace(first, quantity=first.quantity * 100), *orders]}
     result = quorum("audit", cluster_lake(tmp_path / "lake", topics | forged))
     assert (result.code, "every byte equal" in result.out, "every decision" in result.out) == (1, False, False)
-    assert "not checked: journal entries 6 to the end" in result.out
+    assert "not checked: journal records 6 to the end" in result.out
 
 
 @pytest.mark.parametrize("name", ["extra.parquet", os.fsdecode(b"\xff.parquet")])

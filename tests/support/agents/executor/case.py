@@ -98,7 +98,7 @@ class Case(World):
 
 
 def buy(world: World, **terms: Any) -> None:
-    world.want("long", max_quantity=Decimal(2), stop_price=4900.0, target_price=5200.0, **terms)
+    world.want("long", max_quantity=Decimal(2), stop_price=4900.0, take_profit_price=5200.0, **terms)
     world.run(2)
 
 

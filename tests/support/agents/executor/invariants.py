@@ -171,7 +171,9 @@ def _is_below_new_minimum(world: World, found: DifferenceFound, before: Sequence
 
 
 def check_ownership(world: World) -> None:
-    """Check that no trade of the owner's is the book's, and that no exit, stop or target traded more than it held."""
+    """Check that no trade of the owner's is the book's, and that no exit, stop or take-profit traded more than it
+    held.
+    """
     assert not any(fill.order.startswith(EXTERNAL) for fill in world.written(OrderFilled)), "booked the owner's trade"
     requests = {order.id: order for order in world.orders if isinstance(order, OrderRequested)}
     started = {event.id: requests[event.order] for event in world.written(PlacementStarted)}

@@ -134,7 +134,7 @@ class Session:
         venue = _FreezingVenue(self.engine, self.wire)
         self.wire.meanwhile, venue.may_freeze = self._meanwhile, self._may_freeze
         account = replace(ACCOUNT, other_holdings={markets[0].instrument: savings})
-        strategy = {"stop_atr": random.choice((0.3, 1, 3)), "target_atr": random.choice((0.5, 2))}
+        strategy = {"stop_atr": random.choice((0.3, 1, 3)), "take_profit_atr": random.choice((0.5, 2))}
         style = random.choice(("market", "market", "market", "limit", "limit", "post_only", "post_only"))
         execution = {} if style == "market" else {"style": style, "lifetime_s": 12}
         book: dict[str, Any] = {
@@ -147,7 +147,7 @@ class Session:
             book |= {"strategy": strategy | {"rule": "external"}}
         self.has_exits, self.trade_rate = exits, 0.002 if ladders else 0.1
         if exits and random.random() < 0.25:  # positions last until their time is up
-            book["strategy"] |= {"stop_atr": 3, "target_atr": None}
+            book["strategy"] |= {"stop_atr": 3, "take_profit_atr": None}
             book["exits"] |= {"max_hold_min": 1, "trail_atr": 2, "trail_pct": None, "break_even_atr": None}
             self.trade_rate = 0.03
         self.keeps_stops = not ladders or random.random() < 0.75

@@ -173,12 +173,12 @@ class World:
         self.tell(WriteOffRequested, "book", operator="ann", instrument=key or self.key, price=Decimal(price))
 
     def _decide(self, now: int) -> None:
-        """Journal the clock ticks that the desk asks for."""
+        """Journal the clock events that the desk asks for."""
         for _ in range(MAX_CALLS_AT_ONCE):
             if self.desk.due > max(now, self.desk.now):
                 return
             self.record(ClockTicked(id=f"tick-{self.desk.seq}", key="book", occurred_at=now, observed_at=now))
-        raise AssertionError("the desk asks for clock ticks without end")
+        raise AssertionError("the desk asks for clock events without end")
 
     def record(self, event: Event) -> None:
         """Make an event the next entry of the journal."""

@@ -27,7 +27,7 @@ def kafka_record(offset: int, event: Event) -> KafkaRecord:
 def write_lake(
     root: Path, events: Iterable[Event], journals: Mapping[str, Iterable[Event]] | None = None
 ) -> FolderStore:
-    """Write events to the raw layer, one partition per topic; `journals` maps books to their journal entries.
+    """Write events to the raw layer, one partition per topic; `journals` maps books to their journal records.
 
     An executor's events go to its two topics in turn.
     """

@@ -24,8 +24,8 @@ def assert_equal(state: BookState, desk: Desk) -> None:
         for id, order in (each.orders.working | each.orders.protective).items()
     }
     constraints = {desk.book.name: breakers.constraints} | {each.name: each.constraints for each in desk.listed}
-    assert {(each.rule, each.key): (each.until, each.action) for each in state.breakers} == {
-        (name, key): (0 if trip.until == NEVER else trip.until, trip.action)
+    assert {(each.rule, each.key): (each.until, each.response) for each in state.breakers} == {
+        (name, key): (0 if trip.until == NEVER else trip.until, trip.response)
         for key, own in constraints.items()
         for name, trip in own.items()
         if trip.source == "breaker"

@@ -29,7 +29,7 @@ MAX_RATIO = 100_000
 """Most shares that a split makes of one, or makes into one."""
 
 
-class ActionTaken(Event, frozen=True, kw_only=True):
+class CorporateActionTaken(Event, frozen=True, kw_only=True):
     """A corporate action took effect for the instrument in `key`.
 
     `occurred_at` must lie between the last price before the ex-date and the first price on the ex-date. A book applies
@@ -65,7 +65,7 @@ class ActionTaken(Event, frozen=True, kw_only=True):
         return None
 
 
-class ActionApplied(Event, frozen=True, kw_only=True):
+class CorporateActionApplied(Event, frozen=True, kw_only=True):
     """The book has adjusted its position for a corporate action, and its executor must do the same.
 
     The executor must not report a fill or a payment for the action. After a split, it converts the open orders to new

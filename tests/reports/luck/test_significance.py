@@ -1,10 +1,10 @@
-"""The verdict finds a planted edge, and is not fooled by what looks like one."""
+"""The significance finds a planted edge, and is not fooled by what looks like one."""
 
 import numpy as np
 import pytest
 
 from quorum.market.frame import Floats
-from quorum.reports.luck.verdict import judge
+from quorum.reports.luck.significance import judge
 from quorum.reports.measures.trading_days import changes
 from tests.support.reports.luck import run
 from tests.support.reports.luck_worlds import WORLDS, claims
@@ -39,9 +39,9 @@ def test_losing_less_than_the_market_is_not_skill() -> None:
 
 def test_smoothed_returns_gain_nothing() -> None:
     smooth = np.convolve(run(1)[:, 0], np.ones(8) / 8, "same")[:, None]
-    verdict = judge(smooth, 0, 1, 365)
-    assert verdict.figures
-    assert (verdict.figures.sharpe > 2.3, verdict.finding) == (True, "luck")
+    significance = judge(smooth, 0, 1, 365)
+    assert significance.figures
+    assert (significance.figures.sharpe > 2.3, significance.finding) == (True, "luck")
 
 
 @pytest.mark.parametrize(
@@ -54,9 +54,9 @@ def test_smoothed_returns_gain_nothing() -> None:
     ],
 )
 def test_too_little_data_cannot_tell(returns: Floats, trades: int, reason: str) -> None:
-    verdict = judge(returns, 0, 1, 365, trades=trades)
-    assert (verdict.finding, verdict.figures) == ("unknown", None)
-    assert reason in verdict.sentence
+    significance = judge(returns, 0, 1, 365, trades=trades)
+    assert (significance.finding, significance.figures) == ("unknown", None)
+    assert reason in significance.sentence
 
 
 def test_an_implausible_result_is_questioned() -> None:

@@ -75,7 +75,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
         return max(self.p_value, self.spa_p_value)
 
 
-class Verdict(msgspec.Struct, frozen=True, kw_only=True):
+class Significance(msgspec.Struct, frozen=True, kw_only=True):
     """The conclusion on whether a backtest's result is luck or skill, as `quorum.luck` returns it."""
 
     finding: Finding
@@ -106,7 +106,7 @@ def judge(
     *,
     cash: Floats | None = None,
     trades: int | None = None,
-) -> Verdict:
+) -> Significance:
     """Test whether the daily returns of a chosen run are more than luck, given the runs that it was chosen from.
 
     `returns` has one column per run, and `chosen` is the index of the one to test. `trials` counts all different runs
@@ -124,13 +124,13 @@ def judge(
     subject = "this run" if returns.shape[1] == 1 else f"the best of these {returns.shape[1]:,} runs"
     if lack := _lack(own, trades):
         sentence = f"Too little data to tell luck from skill: {subject} {lack}."
-        return Verdict(finding="unknown", sentence=sentence, days=days, trials=trials)
+        return Significance(finding="unknown", sentence=sentence, days=days, trials=trials)
     edges = returns if benchmark is None else edges_of(returns, benchmark)
     figures = _figures(own, edges[:, chosen], edges[:, distinct], trials - len(distinct), periods_per_year)
     finding, sentence = _conclude(own, growth, figures, subject, trials)
     if finding == "skill":
         sentence += f" {ASSUMPTION}"
-    return Verdict(finding=finding, sentence=sentence, days=days, trials=trials, figures=figures)
+    return Significance(finding=finding, sentence=sentence, days=days, trials=trials, figures=figures)
 
 
 def edges_of(returns: Floats, market: Floats) -> Floats:
@@ -221,17 +221,17 @@ def _counted(count: int, noun: str) -> str:
 LIMITS = "None of these tests detects look-ahead, missing costs, or a market that changes."
 
 
-def explained(verdict: Verdict) -> Iterator[tuple[str, str, str]]:
+def explained(significance: Significance) -> Iterator[tuple[str, str, str]]:
     """Yield the name, value and plain meaning of each statistic in a test of luck."""
-    f = verdict.figures
+    f = significance.figures
     if f is None:
         return
     yield "Sharpe ratio", f"{f.sharpe:.2f}", "annual, over the whole period"
     yield "Sharpe ratio of the edge", f"{f.edge_sharpe:.2f}", "without the market's part; the tests below use it"
     yield "Sharpe ratio of luck", f"{f.lucky_sharpe:.2f}", "expected of the best trial if none has skill"
-    yield "Days", f"{verdict.days:,}", f"count as {f.independent_days:,.0f}; days that echo earlier ones add less"
+    yield "Days", f"{significance.days:,}", f"count as {f.independent_days:,.0f}; days that echo earlier ones add less"
     meaning = f"your backtests in any folder; count as {f.independent_trials:,.0f}, since similar ones add less"
-    yield "Trials on this data", f"{verdict.trials:,}", meaning
+    yield "Trials on this data", f"{significance.trials:,}", meaning
     yield "p-value after all trials", percent(f.p_value), "how often luck does as well; skill needs 5 % or less"
     yield "Superior predictive ability", percent(f.spa_p_value), "p-value of the best edge here; also 5 % or less"
     yield "Probabilistic Sharpe ratio", percent(f.probabilistic_sharpe), "confidence in an edge after only one trial"

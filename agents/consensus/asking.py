@@ -18,6 +18,8 @@ def ask(desk: Desk, draft: QuestionAsked) -> None:
 
     If it names none, ask the cheap screening model first, or else all.
     """
+    if _is_in_backlog(desk, draft):  # it has waited for a search of documents
+        return
     if draft.models:
         _send(desk, draft)
     elif screen := desk.book.analysts.screen:
@@ -46,8 +48,17 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
     The models must answer `reserved_ns` before the vote ends.
     """
     sent = replace(briefed(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
+    if _is_in_backlog(desk, draft):  # the screen was asked before the outage, so the vote ends without answers
+        tally.expect_votes(desk, draft)
+        return sent
+
     asked = desk.publish(sent, derived_id(draft.question, ",".join(draft.models), desk.now))
     if asked.trigger != "request":
         rounds.add_question(desk, asked)
         tally.expect_votes(desk, draft)
     return asked
+
+
+def _is_in_backlog(desk: Desk, draft: QuestionAsked) -> bool:
+    """Return whether the book is catching up after an outage. A vote would then cost money, and open no position."""
+    return desk.now < desk.breakers.catching_up_until and draft.trigger != "request"

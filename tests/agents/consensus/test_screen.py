@@ -13,7 +13,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.support.agents.answers import no_verdict, verdict
-from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, tweet
+from tests.support.agents.builders import BTC, ETH, at, backlog, bar, clock, make_book, tweet
 from tests.support.agents.scene import Scene, all_of, kinds, only
 
 OUTSIDE = {"screen": "m2", "models": ["m0", "m1"]}
@@ -191,3 +191,12 @@ def test_rejects_a_model_named_consensus() -> None:
                 "models": {"consensus": {"kind": "trend"}},
             }
         )
+
+
+@pytest.mark.parametrize("second_round", [False, True])
+def test_a_question_is_not_passed_on_while_the_book_catches_up(second_round: bool) -> None:
+    scene, request = screened(OUTSIDE, consensus={"second_round": second_round})
+    scene.send(backlog(15.01, 20))
+    events = scene.send(verdict(request, "BUY", 15.05), clock(15.3), clock(16))
+    assert all_of(VerdictRequested, events) == []
+    assert only(ConsensusFailed, events).reason == "no_quorum"

@@ -274,3 +274,9 @@ def test_random_weights_equal_a_loop_that_sells_first_and_cuts_all_purchases_ali
         shares += sales + purchases
     assert cash_of(run) >= 0
     assert CASH * (1 + run.metrics["total_return_pct"] / 100) == pytest.approx(cash + shares @ closes[-1], rel=1e-6)
+
+
+@pytest.mark.parametrize(("old", "new"), [("target", "take_profit"), ("target_pct", "take_profit_pct")])
+def test_a_want_with_a_target_is_told_the_name_of_a_take_profit(old: str, new: str) -> None:
+    with pytest.raises(TypeError, match=f"`{new}`"):
+        Want(LONG, **{old: 110.0})

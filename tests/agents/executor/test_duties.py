@@ -48,7 +48,7 @@ def test_a_stop_without_an_answer_is_not_waited_for(kind: str, fault: Any) -> No
 
 
 @every_kind
-def test_a_target_cancels_the_rest_of_its_entry(kind: str) -> None:
+def test_a_take_profit_cancels_the_rest_of_its_entry(kind: str) -> None:
     case = Case(kind)
     case.stop()
     case.exit("take_profit", role="take_profit", order_type="take_profit", trigger_price=D(110), protects="entry")
@@ -56,7 +56,11 @@ def test_a_target_cancels_the_rest_of_its_entry(kind: str) -> None:
     case.move(99, "1")
     assert len(case.stops()) == (2 if "OCO" in kind else 1)
     case.move(110)
-    assert (case.held(), case.engine.resting, case.last()) == (Decimal(0), {}, "OrderCanceled its target has triggered")
+    assert (case.held(), case.engine.resting, case.last()) == (
+        Decimal(0),
+        {},
+        "OrderCanceled its take-profit has triggered",
+    )
 
 
 @every_kind

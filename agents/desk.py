@@ -12,31 +12,21 @@ from typing import Any, TypeVar, get_type_hints
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.policy.authority import Authority
+from quorum.agents.policy.rejections import EXPIRING, NO_MEMBER
 from quorum.agents.policy.setting_changes import limits_with, permitted
+from quorum.agents.state.accounts import Accounts, Balance
+from quorum.agents.state.breakers import AwaitedAnswers, Breakers, Constraint, Peaks
+from quorum.agents.state.consensus import Voting
+from quorum.agents.state.goals import Ending, Goal, ReceivedTargets, Signal, Statement, Trade
+from quorum.agents.state.ingestion import Market, Texts
 from quorum.agents.state.memory import Memory
+from quorum.agents.state.orders import Orders
+from quorum.agents.state.risk import Approvals, Permits, Wait
 from quorum.agents.state.rollout import RolloutState
 from quorum.agents.state.seen import SeenEntries
 from quorum.agents.state.snapshot import NEVER, pack, unpack
-from quorum.agents.state.texts import Texts
-from quorum.agents.state.trading import (
-    Accounts,
-    Answers,
-    Approvals,
-    Balance,
-    Breakers,
-    Constraint,
-    Ending,
-    Goal,
-    Market,
-    Orders,
-    Peaks,
-    Permits,
-    Signal,
-    Statement,
-    Trade,
-    Wait,
-)
-from quorum.agents.state.voting import Voting
+from quorum.ledger.corporate_actions import DELISTED
 from quorum.ledger.money import CONTEXT, ONE, ZERO, exact
 from quorum.ledger.position import OpenTrade, Position
 from quorum.ledger.rates import Rates, converted
@@ -61,33 +51,51 @@ class Holding:
     """The trading state of one instrument: its prices, position, wanted position and orders.
 
     The annotated attributes are saved in snapshots. The others are derived from the settings.
+
+    Attributes:
+        index: Its position among the book's instruments.
+        name: Its id, such as `BTC/USD@kraken`.
+        instrument: Its definition, with its tick size, lot size and multiplier.
+        signal: The newest target and vote. All listings of a routed symbol share them.
+        listings: The instruments among which its symbol's orders are routed; only itself if they are not.
+        lead: The first of the listings, whose bars and votes count.
     """
 
+    # Written by `ingestion`
     market: Market
+
+    # Written by `accounts`
     position: Position
     round_trip: OpenTrade
     filled_at: int
-    units: float
-    """What equity gains if the price rises by 1."""
+
+    # Written by `breakers`
+    constraints: dict[str, Constraint]
+    breaches: dict[str, float]
+    """The breakers that trip at the end of this moment, each with its worst value."""
     entered: tuple[int, float]
     """If the position has grown since the price of this time: what it counts as, as a multiple of that price."""
     highs: Peaks
     """Of the window in which fast moves are measured. `lows` are negated."""
     lows: Peaks
-    breaches: dict[str, float]
-    """The breakers that trip at the end of this moment, each with its worst value."""
     doubted_fills: list[tuple[int, float]]
     """The times and prices of fills that were far from the market. Their bar may yet explain them."""
-    constraints: dict[str, Constraint]
-    signal: Signal
-    routed_to: int
-    """Which of its `listings` has the goal."""
+
+    # Written by `goals`
     goal: Goal
     trade: Trade | None
     ending: Ending
+    routed_to: int
+    """Which of its `listings` has the goal."""
+
+    # Written by `risk`
     wait: Wait | None
     permits: Permits
+
+    # Written by `orders`
     orders: Orders
+
+    # Written by `desk`, through the methods that begin with `watch`, and `Desk.wake`
     quiet_from: float
     """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `wake_bar`."""
     quiet_to: float
@@ -98,16 +106,42 @@ class Holding:
     def __init__(
         self, index: int, instrument: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
     ) -> None:
-        self.index, self.name, self.instrument = index, instrument.id, instrument
-        self.calendar, self.entry_hours, self.clock = calendar, hours, clock
-        self.market, self.position, self.round_trip, self.orders = Market(), Position(), OpenTrade(), Orders()
-        self.goal, self.trade, self.ending, self.wait, self.constraints = Goal(), None, Ending(), None, {}
-        self.signal, self.permits, self.routed_to, self.filled_at, self.units = Signal(), Permits(), 0, 0, 0.0
+        self.index = index
+        self.name = instrument.id
+        self.instrument = instrument
+        self.calendar = calendar
+        self.entry_hours = hours
+        self.clock = clock
+
+        # `Desk` sets these, since they depend on the rest of the book.
+        self.signal = Signal()
+        self.lead = self
+        self.listings = [self]
+        self.is_routed = False
+        self.has_timetable = False
+
+        self.market = Market()
+        self.position = Position()
+        self.round_trip = OpenTrade()
+        self.filled_at = 0
+
+        self.constraints = {}
+        self.breaches = {}
         self.entered = 0, 1.0
-        self.lead, self.listings = self, [self]
-        """The venues of a routed symbol. The first is the `lead`, whose bars and votes count."""
-        self.highs, self.lows, self.breaches, self.doubted_fills = [], [], {}, []
-        self.quiet_from, self.quiet_to, self.wake_bar, self.wake_at = -inf, inf, NEVER, NEVER
+        self.highs = []
+        self.lows = []
+        self.doubted_fills = []
+
+        self.goal = Goal()
+        self.trade = None
+        self.ending = Ending()
+        self.routed_to = 0
+        self.wait = None
+        self.permits = Permits()
+        self.orders = Orders()
+
+        self.wake_at = NEVER
+        self.stop_watching()
 
     @property
     def trading(self) -> Holding:
@@ -118,6 +152,12 @@ class Holding:
     def is_shortable(self) -> bool:
         """Whether any listing can be sold short."""
         return self.instrument.shortable or any(each.instrument.shortable for each in self.listings)
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether it can no longer be held: it has left the universe, was delisted, or expires without a roll."""
+        named = self.constraints
+        return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.instrument.roll_to)
 
     def held(self, side: int) -> Decimal:
         """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
@@ -137,69 +177,132 @@ class Holding:
         average = self.position.cost / (self.position.quantity * self.instrument.multiplier)
         return average + self.trade.entry_offset if self.trade else average
 
+    # The prices that call for a decision. All others are quiet, and a backtest skips them.
+
+    def stop_watching(self) -> None:
+        """Make all prices and bars quiet. Each decision begins with this, and then watches what it needs."""
+        self.quiet_from = -inf
+        self.quiet_to = inf
+        self.wake_bar = NEVER
+
+    def watch_above(self, level: float) -> None:
+        """Ask for a decision when the price rises above `level`."""
+        self.quiet_to = min(self.quiet_to, level)
+
+    def watch_below(self, level: float) -> None:
+        """Ask for a decision when the price falls below `level`."""
+        self.quiet_from = max(self.quiet_from, level)
+
+    def watch_next_price(self) -> None:
+        """Ask for a decision at the next price, whatever it is."""
+        self.quiet_from = inf
+
+    def watch_close(self, bars: int) -> None:
+        """Ask for a decision once this number of bars has closed, counted from the book's first bar."""
+        self.wake_bar = min(self.wake_bar, bars)
+
+    def watch_next_close(self) -> None:
+        """Ask for a decision when the next bar closes."""
+        self.watch_close(self.market.bars + 1)
+
 
 class Desk:
     """The settings and the whole trading state of one book, which is one account with its strategy and limits.
 
-    The annotated attributes and the holdings are saved in snapshots.
+    The annotated attributes and the instruments are saved in snapshots. Any stage may read them, but each has one
+    writer.
     """
 
+    # Written by `step`
     now: int
     seq: int
     cause: str
     """Id of the last journal record other than market data."""
-    emitted: int
-    """Number of events so far. It keeps their ids apart."""
-    began_at: int
-    """When a live book began; 0 in a backtest."""
     seen: SeenEntries
-    live_bar: tuple[int, int]
-    """When the newest bar from a live feed ended, and when it was observed; zeros if there has been none."""
     bars_due_at: int
     """While some bars of this moment are missing: when to look for them again. The timers wait until then."""
     priced_seq: int
     """The last journal record that has changed a price or the accounts."""
-    accounts: Accounts
-    breakers: Breakers
-    approvals: Approvals
-    answers: Answers
+
+    # Written by `ingestion`
     texts: Texts
+    live_bar: tuple[int, int]
+    """When the newest bar from a live feed ended, and when it was observed; zeros if there has been none."""
+
+    # Written by `consensus`
     voting: Voting
+
+    # Written by `rollout`
     rollout: RolloutState
+
+    # Written by `memory`
     memory: Memory
-    changed: dict[str, None]
-    """The instruments to decide on at the end of this moment."""
-    active: dict[str, None]
-    """The instruments that have a position or an entry."""
-    open_entries: dict[str, None]
-    """The ids of the working entries of all instruments."""
-    waiting: dict[str, None]
-    """The instruments whose entries need room that others may free."""
-    postponed: dict[str, None]
-    """The instruments that wait for bars or for an answer from outside. Each decision takes them up again."""
+
+    # Written by `accounts`
+    accounts: Accounts
+
+    # Written by `breakers`
+    breakers: Breakers
+    awaited: AwaitedAnswers
+
+    # Written by `goals`
+    received: ReceivedTargets
     scheduled: dict[str, list[Statement]]
     """By instrument, the parts of its newest target that wait for an auction, earliest first."""
+
+    # Written by `risk`
+    approvals: Approvals
+
+    # Written by `orders`
+    open_entries: dict[str, None]
+    """The ids of the working entries of all instruments."""
+
+    # Written by `commands`
+    authority: Authority
+
+    # Written by `desk`, through the methods below
+    began_at: int
+    """When a live book began; 0 in a backtest."""
+    emitted: int
+    """Number of events so far. It keeps their ids apart."""
+    changed_limits: dict[str, float]
+    """The limits that operators have changed, by name."""
+    signals: dict[str, Signal]
+    """By lead listing. Each instrument's `signal` is one of these."""
+    active: dict[str, None]
+    """The instruments that have a position or an entry."""
+    changed: dict[str, None]
+    """The instruments to decide on at the end of this moment."""
+    waiting: dict[str, None]
+    """The instruments whose entries need headroom that others may free."""
+    postponed: dict[str, None]
+    """The instruments that wait for bars or for an answer from outside. Each decision takes them up again."""
     timers: list[tuple[int, str]]
     """A heap of times, each with an instrument, or with an empty name for the whole book."""
     due: int
     """Time of the next clock event that the desk needs. It is `now` while something is undecided."""
 
     def __init__(self, book: Book, began_at: int = 0) -> None:
-        self.book, self.rates, self.bar_s = book, Rates(book), book.features.bar_s
+        self.book = book
+        self.began_at = began_at
+        self.rates = Rates(book)
+        self.bar_s = book.features.bar_s
         self.bars_per_day = max(1, DAY_S // self.bar_s)
-        parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
-        self.listed = [Holding(index, *each) for index, each in enumerate(parts)]
-        """The holdings in the book's order. Decisions follow the order of their names instead."""
+
+        self.listed = _instruments_of(book)
+        """The instruments in the book's order. Decisions follow the order of their names instead."""
         self.holdings = {each.name: each for each in self.listed}
         self.instruments = tuple(self.holdings)
-        for holding, listings in zip(self.listed, book.listings, strict=True):
-            holding.lead, holding.listings = self.listed[listings[0]], [self.listed[k] for k in listings]
         self.predecessors = {each.instrument.roll_to: each for each in self.listed if each.instrument.roll_to}
         """By future, the contract that is rolled into it."""
         traded = list(dict.fromkeys(each.calendar for each in self.listed if each.instrument.traded))
         self._day_calendar = traded[0] if len(traded) == 1 else None
+
+        # The features that the book uses. Most books use few, and the step passes the others by.
+        self.has_voters = bool(book.asked)
+        self.keeps_trades = book.keeps_trades
+        self.exits = book.exits.in_use
         self.uses_atr = bool(book.strategy.stop_atr or book.strategy.take_profit_atr)
-        self.has_voters, self.keeps_trades, self.exits = bool(book.asked), book.keeps_trades, book.exits.in_use
         reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits
         self.measures_bars = bool(began_at or reads_indicators or book.risk.sizing != "fixed_fraction")
         """A live book always does, because its settings may change."""
@@ -207,12 +310,15 @@ class Desk:
         """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
         self.watches_losses = book.breakers.uses(["drawdown", "daily_loss", "rolling_loss"])
         self.watches_prices = book.breakers.uses(["flash_move", "fast_move", "spread"])
+
         self.events: list[Event] = []
         """What the journal record that is being applied has led to so far."""
-        self.closed: Sequence[Candle] = ()
+        self.closed_bars: Sequence[Candle] = ()
         """The bars that it has closed, if it came through `step`."""
         self.series: Mapping[str, Published] = {}
         """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
+
+        # Caches
         self._equity = 0, ZERO
         """The journal record at which equity was last added up, and the sum."""
         self._equal_share = -1, 0.0
@@ -220,25 +326,67 @@ class Desk:
         self._derived: dict[object, Any] = {}
         self._author = f"{book.name}/desk"
 
-        cash = float(book.cash)
-        self.accounts = Accounts(book.cash, balances=dict.fromkeys(self.rates.foreign.values(), Balance()))
-        self.breakers, self.approvals = Breakers(cash, cash, cash), Approvals()
-        self.now = self.seq = self.emitted = self.priced_seq = self.bars_due_at = 0
-        self.began_at, self.seen, self.live_bar, self.answers = began_at, SeenEntries(), (0, 0), Answers()
-        self.texts, self.voting, self.rollout, self.memory = Texts(), Voting(), RolloutState(), Memory()
-        self.cause, self.timers, self.due = "", [(0, "")], NEVER
-        self.changed, self.active, self.waiting, self.postponed = dict.fromkeys(self.holdings), {}, {}, {}
-        self.open_entries, self.scheduled = {}, {}
-        self.use_limits({})
+        self._start_state()
 
-    def use_limits(self, changes: dict[str, float]) -> None:
+    def _start_state(self) -> None:
+        """Set the saved attributes to those of a new book."""
+        book = self.book
+        self.now = 0
+        self.seq = 0
+        self.cause = ""
+        self.seen = SeenEntries()
+        self.bars_due_at = 0
+        self.priced_seq = 0
+        self.emitted = 0
+
+        cash = float(book.cash)
+        self.texts = Texts()
+        self.live_bar = 0, 0
+        self.voting = Voting()
+        self.rollout = RolloutState()
+        self.memory = Memory()
+        self.accounts = Accounts(book.cash, balances=dict.fromkeys(self.rates.foreign.values(), Balance()))
+        self.breakers = Breakers(equity=cash, peak=cash, day_start=cash)
+        self.awaited = AwaitedAnswers()
+        self.received = ReceivedTargets()
+        self.scheduled = {}
+        self.approvals = Approvals()
+        self.open_entries = {}
+        self.authority = Authority()
+
+        self.signals = {}
+        self._share_signals()
+        self.change_limits({})
+        self.active = {}
+        self.waiting = {}
+        self.postponed = {}
+
+        # The first clock event decides on every instrument.
+        self.changed = dict.fromkeys(self.holdings)
+        self.timers = [(0, "")]
+        self.due = NEVER
+
+    def _share_signals(self) -> None:
+        """Give all listings of a symbol the same `Signal`, and drop those of the symbols that have left the book."""
+        self.signals = {each.lead.name: self.signals.get(each.lead.name, each.lead.signal) for each in self.listed}
+        for each in self.listed:
+            each.signal = self.signals[each.lead.name]
+
+    # Settings
+
+    def change_limits(self, changes: dict[str, float]) -> None:
         """Set the risk limits to the book's own, overridden by `changes`, which maps names of limits to values.
 
         Raises ValidationError, and changes nothing, if an override is not allowed.
         """
-        self.limits = limits = limits_with(self.book.risk, changes) if changes else self.book.risk
-        self.exact = {name: exact(value) for name in NUMERIC_LIMITS if (value := getattr(limits, name)) is not None}
-        """Those of them that are numbers and are set, as decimals."""
+        self._use_limits(changes)
+        self.changed_limits = changes
+
+    def _use_limits(self, changes: dict[str, float]) -> None:
+        self.limits = limits_with(self.book.risk, changes) if changes else self.book.risk
+        numbers = {name: getattr(self.limits, name) for name in NUMERIC_LIMITS}
+        self.exact = {name: exact(value) for name, value in numbers.items() if value is not None}
+        """Those of the limits that are numbers and are set, as decimals."""
         self._derived.clear()
 
     def order_pct(self) -> float:
@@ -259,7 +407,12 @@ class Desk:
         found: T = self._derived[build]
         return found
 
-    # Events and time
+    # Events
+
+    def clear_output(self) -> None:
+        """Forget the events and the closed bars of the last journal record, before the next one is applied."""
+        self.events = []
+        self.closed_bars = ()
 
     def emit(self, kind: type[E], /, key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
         """Create an event of the class `kind` at the current time, append it to the output `events`, and return it.
@@ -296,41 +449,93 @@ class Desk:
         key, text = key or self.book.name, text[:MAX_NOTE_CHARS]
         self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
 
+    # What to decide on, and when
+
     def touch(self, holding: Holding) -> None:
         """Mark an instrument as changed, so that its orders are reviewed at the next clock event."""
-        self.changed[holding.name], self.due = None, self.now
+        self.changed[holding.name] = None
+        self.due = self.now
+
+    def touch_symbol(self, holding: Holding) -> None:
+        """Mark an instrument as changed, and also the listing to which its symbol's orders are routed."""
+        self.touch(holding)
+        if holding.is_routed:
+            self.touch(holding.trading)
 
     def touch_all(self) -> None:
         """Mark all instruments as changed, so that their orders are reviewed at the next clock event."""
-        self.changed, self.due = dict.fromkeys(self.holdings), self.now
+        self.changed = dict.fromkeys(self.holdings)
+        self.due = self.now
+
+    def mark_clean(self, holding: Holding) -> None:
+        """Note that an instrument's goal is up to date with all its changes."""
+        del self.changed[holding.name]
+
+    def wait_for_headroom(self, holding: Holding) -> None:
+        """Have an instrument decided again once another one's position or orders have changed."""
+        self.waiting[holding.name] = None
 
     def touch_waiting(self) -> None:
-        """Have the entries that wait for capacity under the risk limits reviewed at the next clock event."""
+        """Have the entries that wait for headroom under the risk limits reviewed at the next clock event."""
         if self.waiting:
-            self.changed, self.waiting, self.due = self.changed | self.waiting, {}, self.now
+            self.changed |= self.waiting
+            self.waiting = {}
+            self.due = self.now
+
+    def postpone(self, holding: Holding) -> None:
+        """Have an instrument decided again at the next decision, whatever causes that."""
+        self.postponed[holding.name] = None
 
     def touch_postponed(self) -> None:
-        """Have the instruments that wait for the strategy's response reviewed at the next clock event."""
+        """Have the postponed instruments reviewed at the next clock event, because what they await may have come."""
         if self.postponed:
-            self.changed, self.postponed, self.due = self.changed | self.postponed, {}, self.now
+            self.changed |= self.postponed
+            self.postponed = {}
+            self.due = self.now
+
+    def activate(self, holding: Holding) -> None:
+        """Note that an instrument has a position or an entry. Equity and the limits look only at such instruments."""
+        self.active[holding.name] = None
+
+    def deactivate(self, holding: Holding) -> None:
+        """Note that an instrument has neither a position nor an entry."""
+        self.active.pop(holding.name, None)
+
+    def forget(self, name: str) -> None:
+        """Stop tracking an instrument that new settings have removed from the book."""
+        for names in self.active, self.waiting, self.postponed:
+            names.pop(name, None)
+
+    def decide_at(self, at: int) -> None:
+        """Ask for the next clock event at a time in ns, instead of any that was asked for before."""
+        self.due = at
+
+    def decide_by(self, at: int) -> None:
+        """Ask for a clock event at a time in ns, unless an earlier one is due."""
+        self.due = min(self.due, at)
 
     def wake(self, at: int, holding: Holding | None = None) -> None:
         """Set a timer, so that the book, or one instrument, is evaluated again at the time `at`, in ns.
 
         An instrument's timers must be set again each time that it is evaluated.
         """
-        if at < (holding.wake_at if holding else NEVER):
-            heappush(self.timers, (at, holding.name if holding else ""))
-            self.due = min(self.due, at)
-            if holding:
-                holding.wake_at = at
+        earliest = holding.wake_at if holding else NEVER
+        if at >= earliest:
+            return
+        heappush(self.timers, (at, holding.name if holding else ""))
+        self.due = min(self.due, at)
+        if holding:
+            holding.wake_at = at
 
     def ring_timers(self) -> None:
         """Mark the instruments whose timers have expired, so that their orders are reviewed."""
         while self.timers and self.timers[0][0] <= self.now:
-            if holding := self.holdings.get(heappop(self.timers)[1]):
+            _, name = heappop(self.timers)
+            if holding := self.holdings.get(name):
                 holding.wake_at = NEVER
                 self.touch(holding)
+
+    # Queries
 
     @property
     def is_punctual(self) -> bool:
@@ -352,27 +557,17 @@ class Desk:
         after = after or self.now
         return calendar.next_close(after) if calendar else (after // NS_PER_DAY + 1) * NS_PER_DAY
 
-    def constrained(self, holding: Holding, *actions: str) -> str:
-        """Return the name of a restriction on an instrument whose action is one of `actions`, or an empty string.
+    def constrained(self, holding: Holding, *responses: str) -> str:
+        """Return the name of a restriction on an instrument that has one of these responses, or an empty string.
 
-        Restrictions come from breakers, operators and the calendar. Their actions are `stop` (block entries), `close`,
-        `ask` (for confirmation) and `alert`. A breaker that closes or asks covers a symbol at all its venues, so that
-        routing is no way around it.
+        Restrictions come from breakers, operators and the calendar. Their responses are `stop` (block entries),
+        `close`, `ask` (for confirmation) and `alert`.
         """
         if self.breakers.constraints or holding.constraints:
             for name, constraint in (self.breakers.constraints | holding.constraints).items():
-                if constraint.response in actions:
+                if constraint.response in responses:
                     return name
-        for other in holding.listings:
-            if other is not holding:
-                for name, constraint in other.constraints.items():
-                    if (
-                        constraint.source == "breaker"
-                        and constraint.response != "stop"
-                        and constraint.response in actions
-                    ):
-                        return name
-        return ""
+        return _restriction_elsewhere(holding, responses) if holding.is_routed else ""
 
     # Values, in the book's currency and at the last prices
 
@@ -437,8 +632,37 @@ class Desk:
                 for name, raw in saved.items():
                     setattr(part, name, unpack(raw, _state_types()[name]))
         self._equity = 0, ZERO
-        changes = permitted(self.book.risk, self.breakers.changed_limits)
-        self.use_limits(changes)
+        self._share_signals()
+        self._use_limits(permitted(self.book.risk, self.changed_limits))
+
+
+def _instruments_of(book: Book) -> list[Holding]:
+    """Return the state of each instrument of a new book, in the book's order."""
+    parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
+    listed = [Holding(index, *each) for index, each in enumerate(parts)]
+    for holding, listings in zip(listed, book.listings, strict=True):
+        holding.listings = [listed[index] for index in listings]
+        holding.lead = holding.listings[0]
+        holding.is_routed = len(listings) > 1
+
+        instrument = holding.instrument
+        is_ever_barred = instrument.kept_flat or instrument.member or instrument.expiry
+        holding.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
+    return listed
+
+
+def _restriction_elsewhere(holding: Holding, responses: tuple[str, ...]) -> str:
+    """Return the name of a breaker at another venue of a routed symbol that has one of these responses, or "".
+
+    A breaker that closes or asks covers a symbol at all its venues, so that routing is no way around it.
+    """
+    others = (each for each in holding.listings if each is not holding)
+    for other in others:
+        for name, constraint in other.constraints.items():
+            covers_symbol = constraint.source == "breaker" and constraint.response != "stop"
+            if covers_symbol and constraint.response in responses:
+                return name
+    return ""
 
 
 @cache

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import msgspec
 
-from quorum.agents.commands.dispatch import is_allowed
+from quorum.agents.commands.agent import is_allowed
 from quorum.agents.commands.positions import is_locked
 from quorum.agents.desk import Desk
 from quorum.agents.policy.setting_changes import (
@@ -72,7 +72,7 @@ class RunningBook:
         Raises StoppedError if that fails. The book's state is then unusable.
         """
         if desk := self.desk:
-            desk.events, desk.closed = [], ()
+            desk.clear_output()
         if isinstance(entry, BookChangeRequested | BookRetirementRequested):
             if desk:
                 begin(desk, entry)
@@ -102,7 +102,7 @@ class RunningBook:
         if before is None:
             desk = started(book, request.observed_at)
             begin(desk, request)
-            desk.breakers.authority.remember(request)
+            desk.authority.remember(request)
             desk.touch_all()
         elif request.file and settings_of(book) == settings_of(before.book):
             return (changed,)  # only the file is new, so working orders stay
@@ -156,7 +156,8 @@ def locked_in(desk: Desk) -> Iterator[str]:
     """Yield the instruments in which re-entry is blocked until a new signal, except those that must stay
     flat anyway.
     """
-    return (each.name for each in desk.listed if is_locked(desk, each) and not desk.constrained(each, "close"))
+    leads = (each for each in desk.listed if each.lead is each)
+    return (each.name for each in leads if is_locked(desk, each) and not desk.constrained(each, "close"))
 
 
 def outstanding_in(desk: Desk) -> dict[str, Outstanding]:

@@ -1,4 +1,4 @@
-"""The quiet path: market data on which nothing can happen, at little cost. The state is as if `see` had taken each row.
+"""The quiet path: market data on which nothing can happen, at little cost. It ends as if `step` had taken each row.
 
 An instrument is quiet within the prices and until the time that its last decision and its orders have stated.
 `skip_ticks` finds the first tick outside those bounds, and adds up the others with numpy. A strategy must see every
@@ -15,11 +15,12 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.breakers import losses
-from quorum.agents.breakers.windows import SLOTS, remember
+from quorum.agents.breakers import losses, markets
+from quorum.agents.breakers.windows import SLOTS
+from quorum.agents.consensus import excursions
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES, date_of
-from quorum.agents.ingestion.indicators import count_bar
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
+from quorum.agents.ingestion.prices import record_regular_bar, record_ticks
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
@@ -97,72 +98,69 @@ def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
 
 
 def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
-    """Process ticks from row `lo` in bulk, and return the index of the first that needs a decision, or `hi` if none
-    does.
-    """
+    """Apply the quiet ticks from row `lo` on. Return the index of the first row that needs a decision, or else `hi`."""
     if desk.live_bar[0]:
         return lo
-    kind, instrument, _, occurred_at, observed_at, values = frame.cut(lo, hi).columns
-    prices, gains = np.where(kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0]), np.zeros(hi - lo)
-    is_loud = kind == BAR
-    if most_bps := desk.book.breakers.max_spread_bps:
-        is_loud |= (kind == QUOTE) & (10_001.0 * (values[:, 1] - values[:, 0]) > most_bps * abs(prices))
-    rows_of = {desk.listed[k]: (instrument == k).nonzero()[0] for k in np.bincount(instrument).nonzero()[0].tolist()}
-    for holding, rows in rows_of.items():
-        (low, high, since, until), own, at = quiet_of(desk, holding), prices[rows], occurred_at[rows]
-        is_loud[rows] |= (own < low) | (own > high) | (at < since) | (at >= until)
-        if holding.market.source == FROM_QUOTES:  # trades take over
-            is_loud[rows] |= kind[rows] == TRADE
-        if holding.units:
-            gains[rows] = holding.units * (own - np.concatenate(([holding.market.price], own[:-1])))
-    count = _first(is_loud)
+    ticks = frame.cut(lo, hi)
+    values = ticks.values
+    prices = np.where(ticks.kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0])
+    indices = np.bincount(ticks.instrument).nonzero()[0].tolist()
+    rows_of = {desk.listed[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
+
+    # Skip up to the first tick that matters to its own instrument, or to the book's equity.
+    is_loud = _loud_ticks(desk, ticks, prices, rows_of)
+    count = int(is_loud.argmax()) if is_loud.any() else len(ticks)
     if count and desk.watches_losses:
-        count = _follow_equity(desk, gains[:count], observed_at[:count])
+        gains = _gains(desk, prices, rows_of)
+        count = losses.follow_ticks(desk, gains[:count], ticks.observed_at[:count])
+    if not count:
+        return lo
+
     for holding, rows in rows_of.items():
-        if len(skipped := rows[: rows.searchsorted(count)]):
-            _follow_prices(desk, holding, frame, lo + skipped, prices[skipped])
-    if count:
-        desk.seq = desk.priced_seq = desk.seq + count
-        desk.now = max(desk.now, observed_at.item(count - 1))
+        skipped = rows[: rows.searchsorted(count)]
+        if len(skipped):
+            _apply_ticks(desk, holding, ticks, skipped, prices[skipped])
+    desk.seq += count
+    desk.priced_seq = desk.seq
+    desk.now = max(desk.now, ticks.observed_at.item(count - 1))
     return lo + count
 
 
-def _first(flags: NDArray[np.bool_]) -> int:
-    """Return the index of the first flag that is set, or their number."""
-    return first if flags[first := int(flags.argmax())] else len(flags)
+def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[Holding, Ints]) -> NDArray[np.bool_]:
+    """Return for each row whether it is outside its instrument's quiet range, is a bar, or has too wide a spread."""
+    is_loud: NDArray[np.bool_] = ticks.kind == BAR
+    if most_bps := desk.book.breakers.max_spread_bps:
+        spreads = ticks.values[:, 1] - ticks.values[:, 0]
+        is_loud |= (ticks.kind == QUOTE) & (10_001.0 * spreads > most_bps * abs(prices))  # with a margin for rounding
+
+    for holding, rows in rows_of.items():
+        quiet = quiet_of(desk, holding)
+        own = prices[rows]
+        times = ticks.occurred_at[rows]
+        is_loud[rows] |= (own < quiet.low) | (own > quiet.high) | (times < quiet.since) | (times >= quiet.until)
+        if holding.market.source == FROM_QUOTES:  # trades take over
+            is_loud[rows] |= ticks.kind[rows] == TRADE
+    return is_loud
 
 
-def _follow_equity(desk: Desk, gains: Floats, times: Ints) -> int:
-    """Move equity and its peaks by the ticks before one that may trip a breaker. Return their number."""
-    state, settings = desk.breakers, desk.book.breakers
-    equity = np.concatenate(([state.equity], gains)).cumsum()  # in the same order as `see` adds them
-    kept = 1.0 - min(settings.max_drawdown_pct or inf, settings.max_rolling_loss_pct or inf, 100.0) / 100.0
-    count = _first((equity < np.maximum(kept * np.maximum.accumulate(equity), state.floor))[1:])
-    ends_moment = times[:count] > np.concatenate(([desk.now], times))[:count]
-    if ends_moment.any():
-        state.equity = float(equity[:count][ends_moment].max())
-        losses.note_peak(desk, desk.now)
-    state.equity = equity.item(count)
-    return count
+def _gains(desk: Desk, prices: Floats, rows_of: dict[Holding, Ints]) -> Floats:
+    """Return the change of the book's equity with each tick."""
+    gains = np.zeros(len(prices))
+    for holding, rows in rows_of.items():
+        units = desk.breakers.units.get(holding.name)
+        if units and holding.name in desk.active:
+            own = prices[rows]
+            gains[rows] = units * (own - np.concatenate(([holding.market.price], own[:-1])))
+    return gains
 
 
-def _follow_prices(desk: Desk, holding: Holding, frame: Frame, rows: Ints, prices: Floats) -> None:
-    """Note the ticks of one instrument."""
-    market, is_quote = holding.market, frame.kind[rows] == QUOTE
-    market.price_before, market.price = prices.item(-2) if len(rows) > 1 else market.price, prices.item(-1)
-    market.row = row = frame.row(rows.item(-1))
-    market.priced_at, market.seen_at, market.bar_delay = row[3], row[4], 0
-    if len(quotes := rows[is_quote]):
-        market.quote = frame.row(quotes.item(-1))
-    if (bar := market.forming) and len(own := prices[~is_quote] if market.source == FROM_TRADES else prices):
-        bar.high, bar.low, bar.close = max(bar.high, float(own.max())), min(bar.low, float(own.min())), own.item(-1)
-        bar.volume = np.concatenate(([bar.volume], frame.values[rows[~is_quote], 1])).cumsum().item(-1)
+def _apply_ticks(desk: Desk, holding: Holding, ticks: Frame, rows: Ints, prices: Floats) -> None:
+    """Show the quiet ticks of one instrument to each stage that follows prices."""
+    record_ticks(holding.market, ticks, rows, prices)
     if predictions := desk.voting.outcomes.of.get(holding.name):
-        predictions.high = max(predictions.high, float(prices.max()))
-        predictions.low = min(predictions.low, float(prices.min()))
+        excursions.follow_ticks(predictions, float(prices.max()), float(prices.min()))
     if desk.book.breakers.max_move_pct:
-        remember(holding.highs, holding.highs[-1][0], float(prices.max()))
-        remember(holding.lows, holding.lows[-1][0], -float(prices.min()))
+        markets.follow_ticks(holding, float(prices.max()), float(prices.min()))
 
 
 # Bars
@@ -212,7 +210,6 @@ class RegularBars:
         """
         desk = self._desk
         listed = desk.listed
-        bar_s = desk.bar_s
         rows = self._rows
         is_watched = desk.watches_prices or desk.has_voters
         watches_losses = desk.watches_losses
@@ -230,34 +227,28 @@ class RegularBars:
             if start < market.closed_until or market.source != FROM_BARS:
                 return
 
-            # This is what `see` does with such a bar.
+            # This is what `on_market_data` does with such a bar.
             self.next_row += 1
-            desk.seq = desk.priced_seq = desk.seq + 1
+            desk.seq += 1
+            desk.priced_seq = desk.seq
             if now > desk.now:
                 if watches_losses:
                     losses.pass_time(desk, now)
                 desk.now = now
-            close = bar.close
-            close_before = market.close
-            market.price_before = market.price
-            market.price = close
-            market.row = row
-            market.priced_at = market.seen_at = now
-            market.closed_until = start + bar_s
-            market.closed_at = closed_at
-            count_bar(desk, market, bar)
+            record_regular_bar(desk, market, row, bar, start, closed_at)
 
-            is_quiet = market.bars < holding.wake_bar and holding.quiet_from <= close <= holding.quiet_to
+            is_quiet = market.bars < holding.wake_bar and holding.quiet_from <= bar.close <= holding.quiet_to
             if is_watched or watches_losses or desk.changed or not is_quiet:
-                self._review(holding, row, bar, close_before)
+                self._review(holding, row, bar)
             if ends_moment:
                 yield self._bars[first : n + 1]
                 first = n + 1
 
-    def _review(self, holding: Holding, row: Row, bar: Bar, close_before: float) -> None:
+    def _review(self, holding: Holding, row: Row, bar: Bar) -> None:
         desk = self._desk
+        market = holding.market
         try:
-            review_price(desk, holding, row, (candle_of(bar, desk.bar_s),), holding.market.price_before, close_before)
+            review_price(desk, holding, row, (candle_of(bar, desk.bar_s),), market.price_before, market.close_before)
         except Exception as error:
             raise stopped(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
 

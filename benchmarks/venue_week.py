@@ -182,8 +182,8 @@ class Week:
             self.decided.append(event)
             if isinstance(event, (OrderRequested, CancelRequested)):
                 driver.submit(event)
-        if desk.closed:
-            self._host.answer([(desk.listed[0], bar) for bar in desk.closed], desk.now, self._journal.append)
+        if desk.closed_bars:
+            self._host.answer([(desk.listed[0], bar) for bar in desk.closed_bars], desk.now, self._journal.append)
 
     @property
     def dust(self) -> list[Decimal]:

@@ -16,13 +16,13 @@ from typing import Any, cast
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.accounts import next_mark_at
+from quorum.agents.accounts.agent import next_mark_at
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_ticks
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.step import see, step, stopped
+from quorum.agents.step import on_market_data, step, stopped
 from quorum.archive.reader.event_reader import RANKS
 from quorum.market.bars import Candle
 from quorum.market.frame import BAR, QUOTE, Frame
@@ -271,7 +271,7 @@ class Engine:
                 self._match(frame, i, observed_at)
             self.rows += 1
             try:
-                for bar in see(desk, row):
+                for bar in on_market_data(desk, row):
                     self._closed.append((desk.listed[k], bar))
             except Exception as error:
                 raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error

@@ -13,11 +13,11 @@ from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions
 from quorum.agents.goals.progress import size_again
 from quorum.agents.orders.requests import cancel_entries
+from quorum.agents.state.breakers import Constraint
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import Constraint
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import EFFECTS, measured
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+from quorum.schemas.events.decisions import BreakerReset, BreakerResponse, BreakerTripped
 from quorum.schemas.fields import as_name
 
 
@@ -116,6 +116,25 @@ def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
     _open(desk, name, None, max(until, before.until if before else 0), reason=as_name(reason) if reason else "")
 
 
+def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
+    """Restrict the whole book at an operator's command, until an operator resumes it."""
+    desk.breakers.constraints[name] = Constraint("operator", response)
+    desk.touch_all()
+
+
+def lift_all(desk: Desk) -> None:
+    """Lift all restrictions of operators and breakers, and forget the failures that were counted towards a breaker."""
+    for holding in None, *desk.listed:
+        constraints = (holding or desk.breakers).constraints
+        for name, constraint in list(constraints.items()):
+            if constraint.source == "breaker":
+                reset(desk, name, holding, "operator")
+            elif constraint.source == "operator":
+                del constraints[name]
+    desk.breakers.samples.clear()
+    desk.breakers.suspended.clear()
+
+
 def _open(
     desk: Desk, name: str, holding: Holding | None, until: int, value: float = 0.0, reason: str = ""
 ) -> BreakerTripped:
@@ -194,8 +213,7 @@ def reopen(desk: Desk, holding: Holding) -> None:
 def _touch(desk: Desk, holding: Holding | None) -> str:
     """Decide again on what a breaker covers, and return its key."""
     if holding:
-        desk.touch(holding)
-        desk.touch(holding.trading)
+        desk.touch_symbol(holding)
         return holding.name
     desk.touch_all()
     return desk.book.name

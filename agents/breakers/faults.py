@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Order
+from quorum.agents.state.orders import Order
 from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN
 from quorum.market.frame import BAR
@@ -75,13 +75,9 @@ def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
     holding.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
 
 
-def implausible_fill(holding: Holding) -> str:
-    """Check the flagged fill prices against the newest market data. Return the problem, or an empty string.
-
-    A fill is reported before the bar in which it happened, so on bars it stays flagged until that bar has arrived.
-    """
+def check_doubted_fills(desk: Desk, holding: Holding) -> None:
+    """Compare the flagged fill prices with the newest market data, and halt the book if that does not explain one."""
     market = holding.market
-    has_bars = market.row is not None and market.row[0] == BAR
     low, high = sorted((market.price, market.price_before or market.price))
     unexplained = [
         (filled_at, price)
@@ -89,9 +85,15 @@ def implausible_fill(holding: Holding) -> str:
         if not (low <= price <= high or _fits_recent_prices(holding, price))
     ]
 
+    # A fill is reported before the bar in which it happened, so on bars it stays flagged until that bar has arrived.
+    has_bars = market.row is not None and market.row[0] == BAR
     holding.doubted_fills = [(at, price) for at, price in unexplained if has_bars and at > market.priced_at]
+    if holding.doubted_fills:
+        holding.watch_next_price()
+
     wrong = [price for at, price in unexplained if (at, price) not in holding.doubted_fills]
-    return f"an order filled at {wrong[0]:g} while the price was {market.price:g}" if wrong else ""
+    if wrong:
+        board.halt(desk, holding.name, f"an order filled at {wrong[0]:g} while the price was {market.price:g}")
 
 
 def _fits_recent_prices(holding: Holding, price: float) -> bool:

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from math import inf
 
+import numpy as np
+
 from quorum.agents.breakers.board import is_open, trip
 from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.ledger.order_states import SIGN
+from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled
@@ -26,12 +29,37 @@ def follow_price(desk: Desk, holding: Holding, before: float) -> None:
     If the estimate is below a loss limit, schedule an immediate check of the breakers.
     """
     state = desk.breakers
-    state.equity += holding.units * (holding.market.price - before)
+    if holding.name in desk.active:
+        state.equity += state.units.get(holding.name, 0.0) * (holding.market.price - before)
     if holding.index in desk.rates.converted_by or holding.entered[1] != 1.0:
         holding.entered = holding.entered[0], _multiple(holding)
         _estimate(desk)
     if state.equity < state.floor:
-        desk.due = desk.now
+        desk.decide_at(desk.now)
+
+
+def follow_ticks(desk: Desk, gains: Floats, times: Ints) -> int:
+    """Do what `follow_price` does for many ticks, up to the first that may trip a breaker. Return how many that are.
+
+    `gains` has the change of equity with each tick, and `times` has when each was observed, in ns.
+    """
+    state = desk.breakers
+    settings = desk.book.breakers
+    equity = np.concatenate(([state.equity], gains)).cumsum()  # in the same order as `follow_price` adds them
+
+    # A new peak raises the floor, so each tick is compared with the highest equity before it.
+    most_loss_pct = min(settings.max_drawdown_pct or inf, settings.max_rolling_loss_pct or inf, 100.0)
+    floors = np.maximum((1.0 - most_loss_pct / 100.0) * np.maximum.accumulate(equity), state.floor)
+    may_trip = (equity < floors)[1:]
+    count = int(may_trip.argmax()) if may_trip.any() else len(gains)
+
+    # Only the equity at the end of a moment can be a peak.
+    ends_moment = times[:count] > np.concatenate(([desk.now], times))[:count]
+    if ends_moment.any():
+        state.equity = float(equity[:count][ends_moment].max())
+        note_peak(desk, desk.now)
+    state.equity = equity.item(count)
+    return count
 
 
 def follow_fill(holding: Holding, fill: OrderFilled) -> None:
@@ -140,15 +168,20 @@ def _watched(desk: Desk) -> list[tuple[str, float, float]]:
 
 
 def _estimate(desk: Desk) -> None:
-    """Add up equity anew, in floats."""
-    prices, equity = desk.pair_prices(), float(desk.accounts.cash)
+    """Add up equity anew, in floats, and note how it changes with each price."""
+    prices = desk.pair_prices()
+    equity = float(desk.accounts.cash)
     for currency, balance in desk.accounts.balances.items():
         equity += float(balance.cash) * float(desk.rates.of(currency, prices))
-    for holding in map(desk.holdings.__getitem__, desk.active):
-        holding.units = float(holding.position.quantity) * float(holding.instrument.multiplier)
+
+    desk.breakers.units = {}
+    for name in desk.active:
+        holding = desk.holdings[name]
+        units = float(holding.position.quantity) * float(holding.instrument.multiplier)
         if holding.index in desk.rates.foreign:
-            holding.units *= float(desk.rates.at(holding.index, prices))
-        equity += holding.units * holding.market.price * _multiple(holding)
+            units *= float(desk.rates.at(holding.index, prices))
+        desk.breakers.units[name] = units
+        equity += units * holding.market.price * _multiple(holding)
     desk.breakers.equity = equity
 
 

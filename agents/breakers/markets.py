@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorum.agents.breakers import board
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.timetable import EXPIRING, NOT_CURRENT, is_gone
+from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.market.frame import BAR, QUOTE, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
@@ -43,6 +43,12 @@ def _move_pct(desk: Desk, holding: Holding, row: Row) -> float:
     return max(fall_pct(low, top), -fall_pct(high, bottom), -fall_pct(close, low))
 
 
+def follow_ticks(holding: Holding, high: float, low: float) -> None:
+    """Add the range of many ticks to the present slot of the fast-move breaker. None of them may be a fast move."""
+    remember(holding.highs, holding.highs[-1][0], high)
+    remember(holding.lows, holding.lows[-1][0], -low)
+
+
 def forget_moves(holding: Holding) -> None:
     """Clear the recent highs and lows of the fast-move breaker, so that it starts again from the next price."""
     holding.highs, holding.lows = [], []
@@ -59,7 +65,7 @@ def measure_silence(desk: Desk, holding: Holding, limit_s: int) -> None:
     limit.
     """
     now, too_long, calendar = desk.now, (limit_s + 1) * NS_PER_S, holding.entry_hours or holding.calendar
-    is_idle = is_gone(holding) or EXPIRING in holding.constraints or NOT_CURRENT in holding.constraints
+    is_idle = holding.is_gone or EXPIRING in holding.constraints or NOT_CURRENT in holding.constraints
     since = now if is_idle and not holding.position.quantity else holding.market.seen_at or now
     while calendar and now - since >= too_long and calendar.closes_at(since) <= now:
         since = calendar.next_open(since)

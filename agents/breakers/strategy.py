@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.breakers import AwaitedAnswers, AwaitedBars
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import AwaitedBars
 from quorum.market.bars import LATE_BARS
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BacklogFound
@@ -18,7 +18,7 @@ ANSWER_WITHIN_NS = 60 * NS_PER_S
 
 def expect_answer(desk: Desk, holding: Holding) -> None:
     """Start the timeout within which a live strategy must respond to a bar that has just closed."""
-    answers = desk.answers
+    answers = desk.awaited
     answers.bar_seq = desk.seq
     awaited = answers.unanswered.setdefault(holding.name, AwaitedBars(desk.now))
     awaited.bars = [bar for bar in awaited.bars if _is_fresh(desk, bar[1])]
@@ -26,7 +26,7 @@ def expect_answer(desk: Desk, holding: Holding) -> None:
     awaited.has_fresh_answer = False
     if answers.overdue_at == NEVER and not desk.breakers.constraints.keys() & {SILENT, "rule"}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
-        desk.due = min(desk.due, answers.overdue_at)
+        desk.decide_by(answers.overdue_at)
 
 
 def note_answer(desk: Desk) -> None:
@@ -34,11 +34,12 @@ def note_answer(desk: Desk) -> None:
 
     A strategy that lags a little never answers the newest bar. Its answer to a recent one is followed instead.
     """
-    answers = desk.answers
-    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > answers.saw}
+    answers = desk.awaited
+    saw = desk.received.saw
+    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > saw}
     for awaited in answers.unanswered.values():
-        if any(seq <= answers.saw and _is_fresh(desk, at) for seq, at in awaited.bars):
-            awaited.bars = [bar for bar in awaited.bars if bar[0] > answers.saw]
+        if any(seq <= saw and _is_fresh(desk, at) for seq, at in awaited.bars):
+            awaited.bars = [bar for bar in awaited.bars if bar[0] > saw]
             awaited.since = awaited.bars[0][1]
             awaited.has_fresh_answer = True
 
@@ -62,7 +63,7 @@ def is_awaited(desk: Desk, holding: Holding) -> bool:
     Only a portfolio also waits for responses to other instruments' bars. A rule must not: with many instruments, some
     bar is nearly always unanswered.
     """
-    answers = desk.answers
+    answers = desk.awaited
     if answers.overdue_at == NEVER:
         return False
     if desk.book.has_portfolio:
@@ -73,7 +74,7 @@ def is_awaited(desk: Desk, holding: Holding) -> bool:
 
 def give_up_waiting(desk: Desk) -> None:
     """Alert that the strategy has timed out, and block entries until it responds. Exits that it requested continue."""
-    desk.answers.overdue_at = NEVER
+    desk.awaited.overdue_at = NEVER
     text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"
     desk.alert("critical", f"the strategy has not answered the last bar. {text}", kind="breaker")
     board.block(desk, SILENT, "the strategy has not answered the last bar; check the log of its process")
@@ -81,7 +82,7 @@ def give_up_waiting(desk: Desk) -> None:
 
 def record_failure(desk: Desk, event: StrategyFailed) -> None:
     """Alert that the user's strategy has failed, and block entries until an operator resumes the book."""
-    desk.answers.overdue_at = NEVER
+    desk.awaited.overdue_at = NEVER
     text = (
         f"{event.file}: {event.error}. Open positions keep their stops, but the rule no longer closes them;"
         " apply a corrected file and resume the book, or kill it"
@@ -108,4 +109,17 @@ def catch_up(desk: Desk, backlog: BacklogFound) -> None:
         seconds = (backlog.until - desk.now) / NS_PER_S
         desk.alert("info", f"the book has a backlog of {seconds:,.0f} s, and opens nothing until it has caught up")
     desk.breakers.catching_up_until = until = max(desk.breakers.catching_up_until, backlog.until)
-    desk.answers.overdue_at = max(desk.answers.overdue_at, until + ANSWER_WITHIN_NS)
+    desk.awaited.overdue_at = max(desk.awaited.overdue_at, until + ANSWER_WITHIN_NS)
+
+
+def wait_again(desk: Desk) -> None:
+    """Give a strategy that still owes an answer its full time again, when an operator resumes the book."""
+    if desk.received.saw < desk.awaited.bar_seq:
+        desk.awaited.overdue_at = desk.now + ANSWER_WITHIN_NS
+
+
+def forget_strategy(desk: Desk) -> None:
+    """Stop waiting for the answers of a strategy that was replaced, and lift the halt for its silence."""
+    desk.awaited = AwaitedAnswers()
+    if SILENT in desk.breakers.constraints:
+        board.reset(desk, SILENT, None, "operator")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Order
+from quorum.agents.state.orders import Order
 from quorum.schemas.events.execution import OrderFilled
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.state.trading import Peaks
+from quorum.agents.state.breakers import Peaks
 
 SLOTS = 60
 

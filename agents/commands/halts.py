@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.agents.breakers import board, losses, markets
-from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
+from quorum.agents.breakers import board, losses, markets, strategy
 from quorum.agents.desk import Desk
 from quorum.agents.goals import authors, progress
-from quorum.agents.orders import requests
+from quorum.agents.orders import agent as orders
 from quorum.agents.policy.setting_changes import limits_with
 from quorum.agents.risk import permits, reviews
-from quorum.agents.state.trading import Constraint
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -23,38 +21,28 @@ from quorum.schemas.events.control import (
 
 def pause(desk: Desk, command: BookPaused) -> None:
     """Carry out an operator's pause: block new entries, and leave positions and their exits as they are."""
-    desk.breakers.constraints["paused"] = Constraint("operator", "stop")
+    board.impose(desk, "paused", "stop")
     desk.alert("warning", f"paused by {command.operator}: {command.reason}")
-    desk.touch_all()
 
 
 def kill(desk: Desk, command: KillSwitchPulled) -> None:
     """Close all positions, and keep the book flat."""
-    desk.breakers.constraints["kill switch"] = Constraint("operator", "close")
+    board.impose(desk, "kill switch", "close")
     desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
     for holding in desk.listed:
         permits.end_all(desk, holding, "kill switch")
-    desk.touch_all()
 
 
 def resume(desk: Desk, command: BookResumed) -> None:
     """Carry out an operator's resume: lift pauses and tripped breakers, and measure losses from the current equity."""
-    for holding in None, *desk.listed:
-        constraints = (holding or desk.breakers).constraints
-        for name, constraint in list(constraints.items()):
-            if constraint.source == "breaker":
-                board.reset(desk, name, holding, "operator")
-            elif constraint.source == "operator":
-                del constraints[name]
-        if holding:
-            markets.forget_moves(holding)
-            holding.orders.backoffs.clear()
-    if desk.answers.saw < desk.answers.bar_seq:  # the strategy still owes its answer
-        desk.answers.overdue_at = desk.now + ANSWER_WITHIN_NS
-    authors.forget_epoch(desk)
+    board.lift_all(desk)
     losses.start_afresh(desk)
-    desk.breakers.samples.clear()
-    desk.breakers.suspended.clear()
+    for holding in desk.listed:
+        markets.forget_moves(holding)
+        orders.on_resume(holding)
+    strategy.wait_again(desk)
+    authors.forget_epoch(desk)
+
     desk.alert("info", f"resumed by {command.operator}: {command.reason}")
     desk.touch_all()
 
@@ -64,18 +52,18 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
 
     Open entry orders are canceled, so that those still wanted are sized and checked again under the new limits.
     """
-    changes = dict(sorted((desk.breakers.changed_limits | command.changes).items()))
+    changes = dict(sorted((desk.changed_limits | command.changes).items()))
     try:
         _check_size(desk, command.changes)
-        desk.use_limits(changes)
+        desk.change_limits(changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"rules not changed: {error}")
         return
-    desk.breakers.changed_limits = changes
+
     listed = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
     desk.alert("info", f"limits changed by {command.operator}: {listed}{command.reason and f' ({command.reason})'}")
     for holding in desk.listed:
-        requests.cancel_entries(desk, holding, "new limits")
+        orders.cancel_entries(desk, holding, "new limits")
         progress.size_again(holding)
     reviews.scale_again(desk)
     desk.touch_all()
@@ -91,7 +79,7 @@ def propose_limits(desk: Desk, command: RulesProposed) -> None:
         return
     try:
         _check_size(desk, command.changes)
-        limits_with(desk.book.risk, desk.breakers.changed_limits | command.changes)
+        limits_with(desk.book.risk, desk.changed_limits | command.changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"nothing was proposed: {error}")
         return

@@ -13,29 +13,24 @@ from msgspec.structs import replace
 
 from quorum.agents.commands.positions import not_traded
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions, authors, progress, styles
-from quorum.agents.goals.adoption import adopt
+from quorum.agents.goals import manual, progress
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.intents import Missing
 from quorum.agents.orders.reconciliation import missing_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_old
 from quorum.agents.policy.rejections import Denial
-from quorum.agents.policy.sizing import SIDE_OF, fill_timeout_s
+from quorum.agents.policy.sizing import SIDE_OF
 from quorum.agents.policy.suggested_levels import FARTHEST
 from quorum.agents.risk import decisions, permits
-from quorum.agents.risk.entries import try_out
-from quorum.agents.state.trading import Goal, Missing, Permit, SizedLeg, Statement, Terms
+from quorum.agents.risk.entries import dry_run
+from quorum.agents.state.goals import SizedLeg
+from quorum.agents.state.orders import Terms
+from quorum.agents.state.risk import Permit
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.ledger.position import sign
-from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRequested, TradeWithdrawn
-from quorum.schemas.events.parts import SIDES
-from quorum.schemas.events.targets import Leg, Levels, Target
-from quorum.schemas.fields import MAX_NOTE_CHARS
-
-LIMIT_RESTS_S = 3_600
-"""Least time for which a manual limit order rests."""
 
 
 def request(desk: Desk, event: TradeRequested) -> None:
@@ -46,7 +41,7 @@ def request(desk: Desk, event: TradeRequested) -> None:
         return
     if event.target == "flat" and (before := desk.predecessors.get(holding.name)):
         holding = before if before.trade and before.trade.rolled else holding  # the position is on its way here
-    _judge(desk, holding, event, None)
+    _try_out(desk, holding, event, None)
 
 
 def _forbidden(desk: Desk, event: TradeRequested) -> str:
@@ -106,45 +101,31 @@ def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str
     return ""
 
 
-def _judge(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> None:
-    """Try a request as the goal, and put the old goal back unless it may go ahead now."""
-    before, trade = holding.goal, holding.trade
-    is_wanted = bool(before.side or before.adds or _strategy_side(desk, holding))
-    _adopt(desk, holding, event)
+def _try_out(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> None:
+    """Try a request as the goal, and put the old goal back unless it may go ahead now.
+
+    `consent` is a person's confirmation of the request, if it has been given.
+    """
+    old_goal = holding.goal
+    old_trade = holding.trade
+    is_wanted = bool(old_goal.side or old_goal.adds or manual.strategy_side(desk, holding))
+    manual.adopt_request(desk, holding, event)
     if event.target == "flat":
         goes_ahead = _may_exit(desk, holding, event, consent, is_wanted=is_wanted)
     else:
         goes_ahead = _may_enter(desk, holding, event, consent)
-    goal, holding.goal = holding.goal, before
     if not goes_ahead:
-        holding.trade = trade
+        manual.use_goal(holding, old_goal, old_trade)
         return
+
+    # What the old goal still waits for is rejected in its own name, before the request takes its place.
+    new_goal = holding.goal
+    manual.use_goal(holding, old_goal, holding.trade)
     _reject_unsent(desk, holding, Denial("a newer proposal takes its place"))
     permits.end_all(desk, holding, "a newer proposal takes its place")
-    holding.goal = goal
-    if consent and goal.entries:
-        holding.permits.confirmations.append(consent)
-
-
-def _adopt(desk: Desk, holding: Holding, event: TradeRequested) -> None:
-    levels, equity = Levels(stop=event.stop_price, take_profit=event.take_profit_price), max(desk.equity(), ZERO)
-    leg = Leg(size=float(SIDE_OF[event.target]), limit=event.limit_price, levels=levels)
-    reason = ": ".join(filter(None, (f"requested by {event.operator}", event.reason)))[:MAX_NOTE_CHARS]
-    holding.goal = Goal()  # it inherits nothing
-    adopt(
-        desk,
-        holding,
-        Statement(Target(instrument=holding.name, legs=(leg,), reason=reason), event.id),
-        equity,
-        "operator",
-    )
-    lasts_s = fill_timeout_s(desk.limits, desk.bar_s)
-    if event.limit_price:
-        lasts_s = max(lasts_s, desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s))
-    elif desk.book.execution.rests:
-        lasts_s += styles.lifetime_s(desk)
-    for sized in holding.goal.entries:
-        sized.at_most, holding.goal.lapses_at = event.max_quantity, holding.clock.after(desk.now, lasts_s * NS_PER_S)
+    manual.use_goal(holding, new_goal, holding.trade)
+    if consent and new_goal.entries:
+        permits.keep_consent(holding, consent)
 
 
 def _may_exit(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None, *, is_wanted: bool) -> bool:
@@ -177,9 +158,12 @@ def _may_enter(desk: Desk, holding: Holding, event: TradeRequested, consent: Per
     if desk.now < desk.breakers.catching_up_until:
         denial = Denial("breaker", "backlog")
     [leg] = holding.goal.entries
-    entry = Missing(leg, Terms("entry", leg.side, leg.limit), leg.quantity, leg.stop, leg.take_profit)
-    entry.proposal = consent.proposal if consent else ""
-    if isinstance(cut := denial or try_out(desk, holding, entry), Denial):
+    terms = Terms("entry", leg.side, leg.limit)
+    proposal = consent.proposal if consent else ""
+    entry = Missing(holding, leg, terms, leg.quantity, leg.stop, leg.take_profit, proposal=proposal)
+
+    cut = denial or dry_run(desk, entry)
+    if isinstance(cut, Denial):
         decisions.log_rejected_entry(desk, holding, entry, cut)
     elif consent or not (event.needs_confirmation or permits.needs_person(desk, holding, leg.side, cut)):
         return True
@@ -196,7 +180,7 @@ def _ask(desk: Desk, holding: Holding, event: TradeRequested, leg: SizedLeg, qua
     permit = permits.ask_person(
         desk, holding, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
     )
-    holding.permits.manual = event, replace(permit, closes=closes)
+    permits.hold_manual_trade(holding, event, replace(permit, closes=closes))
 
 
 # Answers
@@ -204,36 +188,54 @@ def _ask(desk: Desk, holding: Holding, event: TradeRequested, leg: SizedLeg, qua
 
 def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
     """Apply a person's confirmation or refusal of a trade that was waiting for approval."""
-    asked = ((each, permit) for each in desk.listed for permit in permits.awaiting_person(each))
-    holding, permit = next((x for x in asked if x[1].id == event.confirmation and not x[1].is_answered), (None, None))
-    if not (holding and permit):
-        if isinstance(event, TradeConfirmed):
-            desk.refuse(
-                f"confirmation {event.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
-            )
-        return
+    for holding in desk.listed:
+        for permit in permits.awaiting_person(holding):
+            if permit.id == event.confirmation and not permit.is_answered:
+                _follow_answer(desk, holding, permit, event)
+                return
+    if isinstance(event, TradeConfirmed):
+        desk.refuse(
+            f"confirmation {event.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
+        )
+
+
+def _follow_answer(desk: Desk, holding: Holding, permit: Permit, event: TradeConfirmed | TradeDeclined) -> None:
     desk.touch(holding)
-    manual, side = holding.permits.manual, permit.leg[0]
     if isinstance(event, TradeDeclined):
         permits.refuse(desk, holding, permit, Denial("declined", value=event.operator))
-    elif permit.expires_at <= desk.now:
+        return
+    if permit.expires_at <= desk.now:
         permits.refuse(desk, holding, permit, Denial("not confirmed in time"))
-    elif not (manual and manual[1] is permit):
-        permit.is_answered = True
-    elif holding.reach(side) or holding.reach(-side) > permit.closes or (permit.closes and not holding.reach(-side)):
+        return
+
+    # The strategy's entry goes through risk again at the next decision. A manual trade is not the goal yet.
+    request = permits.manual_trade_of(holding, permit)
+    if request is None:
+        permits.confirm(holding, permit)
+    elif _has_position_changed(holding, permit):
         permits.refuse(desk, holding, permit, Denial("the position has changed since"))
     else:
-        permit.is_answered, holding.permits.manual = True, None
-        _judge(desk, holding, manual[0], permit)
+        permits.confirm(holding, permit)
+        _try_out(desk, holding, request, permit)
+
+
+def _has_position_changed(holding: Holding, permit: Permit) -> bool:
+    """Return whether a manual trade would now add to a position, close more than was shown, or close nothing."""
+    side = permit.leg.side
+    would_close = holding.reach(-side)
+    return bool(holding.reach(side) or would_close > permit.closes or (permit.closes and not would_close))
 
 
 def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
     """End a manual trade that awaits confirmation, or cancel what has not filled of its entry."""
     for holding in desk.listed:
-        manual, goal = holding.permits.manual, holding.goal
-        if manual and manual[0].id == event.request:
-            permits.refuse(desk, holding, manual[1], Denial("withdrawn", value=event.operator))
-            return
+        if holding.permits.manual:
+            request, permit = holding.permits.manual
+            if request.id == event.request:
+                permits.refuse(desk, holding, permit, Denial("withdrawn", value=event.operator))
+                return
+
+        goal = holding.goal
         if goal.request == event.request and any(leg.quantity > holding.held(leg.side) for leg in goal.entries):
             _reject_unsent(desk, holding, Denial("withdrawn", value=event.operator))
             progress.drop_entries(holding)
@@ -252,26 +254,3 @@ def _reject_unsent(desk: Desk, holding: Holding, denial: Denial) -> None:
         decisions.log_rejection(desk, holding, proposal.id, denial, goal.request, ZERO)
     for entry in missing_entries(holding)[0] if goal.request else ():
         decisions.log_rejected_entry(desk, holding, entry, denial)
-
-
-# The end
-
-
-def _strategy_side(desk: Desk, holding: Holding) -> int:
-    """Return the side that the strategy wants at an auction, or else now."""
-    for size in filter(None, map(auctions.size_of, desk.scheduled.get(holding.lead.name, ()))):
-        return sign(size)
-    return holding.signal.stated.side if holding.signal.stated else 0
-
-
-def end_if_done(desk: Desk, holding: Holding) -> None:
-    """Return control of an instrument to the strategy once its manual trade has neither a position nor an order."""
-    if holding.position.quantity or holding.orders.working or holding.goal.entries:
-        return
-    signal, holding.goal = holding.signal, Goal()
-    if desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio:
-        voted = SIDES[signal.vote.action] if signal.vote else 0
-        signal.spent_side = voted if voted == _strategy_side(desk, holding) or authors.overrules(desk, holding) else 0
-        authors.return_to_strategy(desk, holding)
-    elif side := _strategy_side(desk, holding):
-        progress.end_signal(desk, holding, side, "manual")

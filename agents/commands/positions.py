@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import authors, progress
+from quorum.agents.goals import manual, progress
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_old
-from quorum.agents.state.trading import Ending
 from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
 from quorum.schemas.events.execution import ReleaseRequested
 
@@ -25,17 +24,12 @@ def is_locked(desk: Desk, holding: Holding) -> bool:
 def unlock(desk: Desk, event: UnlockRequested) -> None:
     """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
     lead = desk.holdings[event.instrument].lead if event.instrument in desk.holdings else None
-    if (objection := _objection(desk, lead, event)) or lead is None:
+    objection = _objection(desk, lead, event)
+    if objection or lead is None:
         desk.refuse(f"nothing was unlocked for {event.operator}: {objection}")
         return
     desk.alert("info", f"{event.operator} lets the strategy enter {event.instrument} again without a new signal")
-    signal, holding, stated = lead.signal, lead.trading, lead.signal.stated
-    signal.spent_side, signal.is_vote_followed = 0, False
-    holding.ending = Ending(desk.seq)
-    if stated and stated.is_spent and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
-        stated.is_spent = False
-        authors.return_to_strategy(desk, holding)
-    desk.touch(holding)
+    manual.unlock(desk, lead.trading)
 
 
 def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> str:

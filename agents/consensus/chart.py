@@ -11,7 +11,7 @@ from quorum.agents.consensus.figures import FIGURES, reach_ns
 from quorum.agents.consensus.slots import sources_of
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
-from quorum.agents.state.voting import Candles
+from quorum.agents.state.consensus import Candles
 from quorum.market.bars import Candle
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET

@@ -14,8 +14,8 @@ from quorum.agents.consensus.prompt import digest_of
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.text_window import newest_texts
+from quorum.agents.state.consensus import Search, voting_setup
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.voting import Search, voting_setup
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.schemas.base import NS_PER_MIN

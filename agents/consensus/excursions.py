@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.state.voting import Predictions
+from quorum.agents.state.consensus import Predictions
 from quorum.market.frame import BAR, Row
 
 
@@ -30,6 +30,12 @@ def follow_row(predictions: Predictions, row: Row, last: float) -> None:
             each.price = price if price > 0.0 else each.price  # no return is measured from below zero
             each.awaits, each.high, each.low = "", price, price
         each.high, each.low = max(each.high, high if is_whole else last), min(each.low, low if is_whole else last)
+
+
+def follow_ticks(predictions: Predictions, high: float, low: float) -> None:
+    """Update the highest and lowest price with the range of many ticks, which all came after the newest prediction."""
+    predictions.high = max(predictions.high, high)
+    predictions.low = min(predictions.low, low)
 
 
 def settle(predictions: Predictions) -> None:

@@ -16,9 +16,9 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.late_bars import are_bars_due
 from quorum.agents.state.accuracy import Accuracy
+from quorum.agents.state.consensus import FRESH_NS, Prediction, Predictions
 from quorum.agents.state.scorecards import TIMEFRAMES, timeframe_index
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.voting import FRESH_NS, Prediction, Predictions
 from quorum.market.bars import BAR_POLL_NS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.events.accounting import OutcomeMeasured

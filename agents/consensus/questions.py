@@ -22,8 +22,8 @@ from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
 from quorum.agents.ingestion.text_window import concerned, mark_read
 from quorum.agents.memory.recall import is_unfamiliar
+from quorum.agents.state.consensus import Schedule
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.voting import Schedule
 from quorum.market.bars import BAR_POLL_NS, grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
@@ -125,7 +125,7 @@ def end_wait_for_feed(desk: Desk, holding: Holding) -> None:
     soonest = max(desk.now, desk.breakers.catching_up_until)
     if state.due > soonest + BAR_POLL_NS:
         state.due = soonest
-        desk.due = min(desk.due, soonest)
+        desk.decide_by(soonest)
 
 
 def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]:

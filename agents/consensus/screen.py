@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.consensus.asking import ask_panel
 from quorum.agents.desk import Desk
-from quorum.agents.state.voting import next_deadline, voting_setup
+from quorum.agents.state.consensus import next_deadline, voting_setup
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import QuestionScreened

@@ -16,7 +16,7 @@ from quorum.agents.consensus.briefing import briefed
 from quorum.agents.consensus.prompt import digest_of
 from quorum.agents.consensus.tally import Result
 from quorum.agents.desk import Desk
-from quorum.agents.state.voting import next_deadline, takes_side
+from quorum.agents.state.consensus import next_deadline, takes_side
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.schemas.book.book import Book

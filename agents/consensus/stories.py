@@ -6,7 +6,7 @@ import re
 
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.text_window import concerned, is_foreign, unread_min
-from quorum.agents.state.texts import Bookmark, SeenText
+from quorum.agents.state.ingestion import Bookmark, SeenText
 from quorum.schemas.base import NS_PER_MIN, text_keys_of
 from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.names import names_of

@@ -22,7 +22,7 @@ from quorum.agents.goals.votes import expected_weights
 from quorum.agents.policy.suggested_levels import plausible
 from quorum.agents.rollout.stages import panel_of
 from quorum.agents.state.accuracy import EQUAL, WHOLE, weights_of
-from quorum.agents.state.voting import OpenQuestion, next_deadline, takes_side, voting_setup
+from quorum.agents.state.consensus import OpenQuestion, next_deadline, takes_side, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book

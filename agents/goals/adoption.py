@@ -13,8 +13,9 @@ from msgspec.structs import asdict, replace
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import missed
 from quorum.agents.goals.sizer import is_too_small, kept, present_size, size_entries, whole_lots
-from quorum.agents.state.trading import Author, Goal, Reason, SizedLeg, Statement
+from quorum.agents.state.goals import Author, Goal, Reason, SizedLeg, Statement
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
+from quorum.ledger.position import sign
 from quorum.schemas.events.targets import Leg, Levels, Target
 from quorum.schemas.fields import MIN_PRICE
 
@@ -45,12 +46,16 @@ def is_exit(leg: Leg) -> bool:
 
 
 def _wrong_together(legs: tuple[Leg, ...]) -> str:
+    """Return why several legs contradict each other, or an empty string if they do not."""
     if any(leg.at for leg in legs):
-        return "two positions for one time; give each its own `at`" if len({x.at for x in legs}) < len(legs) else ""
-    now, sizes = [leg for leg in legs if not (leg.limit or leg.trigger)], [leg.size for leg in legs]
-    if len(now) > 1:
+        shares_auction = len({leg.at for leg in legs}) < len(legs)
+        return "two positions for one time; give each its own `at`" if shares_auction else ""
+
+    at_market = [leg for leg in legs if not (leg.limit or leg.trigger)]
+    sizes = [leg.size for leg in legs]
+    if len(at_market) > 1:
         return "two positions to hold now; give all but one a `limit` or a `trigger`"
-    if now and not now[0].size and sizes.count(0.0) > 1:
+    if at_market and not at_market[0].size and sizes.count(0.0) > 1:
         return "FLAT both at the market and at a `limit`; keep one, or give the entry a `take_profit`"
     if min(sizes) < 0.0 < max(sizes) and not all(leg.trigger or is_exit(leg) for leg in legs):
         return "orders on both sides, which only stop entries can be; give each a `trigger`"
@@ -69,28 +74,35 @@ def _wrong_levels(levels: Levels, size: float) -> str:
 
 
 def with_levels_of(earlier: Target, target: Target) -> Target:
-    """Return a target in which any stop or take-profit left out is filled in from an earlier target that was never
-    applied.
-    """
-    legs = (leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size))
-    if (source := min(legs, key=lambda leg: (bool(leg.limit or leg.trigger), abs(leg.size)), default=None)) is None:
+    """Return `target` with the stop and take-profit of an `earlier` one that it replaces, where it states none."""
+    # The earlier levels are those of the leg that would have traded first: at the market, or else the smallest.
+    with_levels = [leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size)]
+    if not with_levels:
         return target
+    source = min(with_levels, key=lambda leg: (bool(leg.limit or leg.trigger), abs(leg.size)))
 
     def completed(leg: Leg) -> Leg:
-        is_heir = (leg.size * source.size > 0.0 and not leg.reduces) if leg.size else leg.limit
-        return replace(leg, levels=(leg.levels or Levels()).over(source.levels)) if is_heir else leg
+        enters_same_side = leg.size * source.size > 0.0 and not leg.reduces
+        is_limit_exit = not leg.size and leg.limit  # the position needs its stop until that fills
+        if not (enters_same_side or is_limit_exit):
+            return leg
+        return replace(leg, levels=(leg.levels or Levels()).over(source.levels))
 
     return replace(target, legs=tuple(map(completed, target.legs)))
 
 
 def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, author: Author = "strategy") -> None:
     """Make a strategy's target the position that the instrument's orders work towards, sized on the given equity."""
-    target, resting, side = stated.target, [], _side_of(holding, stated.target.legs)
+    target = stated.target
+    side = _side_of(holding, target.legs)
     if desk.began_at and side != holding.goal.side and author != "operator":
         missed.report_unreached(desk, holding, "the signal has ended first")
     reason = Reason(target.reason, stated.stated_at, stated.cause if author == "vote" else stated.vote)
     goal = Goal(target, stated.cause, stated.unit, side, author=author, timing=stated.timing, reason=reason)
     old = _begin_goal(desk, holding, goal, equity)
+
+    # At most one leg has no price. It says what to hold now.
+    resting = []
     for leg in target.legs:
         if leg.limit or leg.trigger:
             resting.append(leg)
@@ -99,43 +111,60 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
             _keep_entering(holding, old.now)
         elif leg.size:
             _hold_fraction(desk, holding, leg, old, equity)
+
+    # The other legs are sized on top of that one.
     if len(resting) == len(target.legs):
         _go_on_reducing(holding, old)
     if resting:
         _rest(desk, holding, resting, old)
-    if holding.trade and holding.trade.rolled and holding.goal.most:  # to keep it, the roll must still enter
-        holding.goal.now = holding.goal.now or old.now
+
+    if holding.trade and holding.trade.rolled and goal.most:  # to keep the position, its roll must still enter
+        goal.now = goal.now or old.now
     size_entries(desk, holding, equity)
     desk.touch(holding)
 
 
 def _begin_goal(desk: Desk, holding: Holding, goal: Goal, equity: Decimal) -> Goal:
     """Put a goal without legs in place, which keeps the position and the levels of its side. Return the old goal."""
-    old, holding.goal, trade = holding.goal, goal, holding.trade
+    old = holding.goal
+    holding.goal = goal
     if goal.side == old.side:
-        goal.levels, goal.new_levels = old.levels, old.new_levels
-    if trade and old.side == trade.side != goal.side and not trade.ended_by:
-        trade.left_for = goal.reason
-    if trade and trade.side != goal.side and not holding.position.quantity:  # it is between two futures contracts
-        holding.trade = None
-    if trade and (old.unit, goal.unit) == ("weight", "fraction"):  # what is held counts as a full position
-        trade.size = 1.0
-    if trade and goal.full_quantity != old.full_quantity:  # its sizes count other units than the old goal's
-        trade.size = present_size(desk, holding, equity) or trade.size
-    goal.most, goal.timed_side = kept(holding, goal.side)[1], goal.side
+        goal.levels = old.levels
+        goal.new_levels = old.new_levels
+
+    if trade := holding.trade:
+        if trade.side != goal.side:
+            if old.side == trade.side and not trade.ended_by:
+                trade.left_for = goal.reason
+            if not holding.position.quantity:  # it is between two futures contracts, so nothing is left to close
+                holding.trade = None
+
+        # The size of the position is counted in the unit of the targets, which may have changed.
+        if (old.unit, goal.unit) == ("weight", "fraction"):
+            trade.size = 1.0
+        if goal.full_quantity != old.full_quantity:
+            trade.size = present_size(desk, holding, equity) or trade.size
+
+    goal.most = kept(holding, goal.side).quantity
+    goal.timed_side = goal.side
     return old
 
 
 def _go_on_reducing(holding: Holding, old: Goal) -> None:
     """Keep an exit that is still to be done. A target whose legs all wait for a price does not take it back."""
-    goal, trade = holding.goal, holding.trade
-    if goal.side == old.side and old.now and old.now.quantity == old.most < goal.most:
-        goal.most, goal.now = old.most, old.now
+    goal = holding.goal
+    trade = holding.trade
+    was_reducing = goal.side == old.side and old.now and old.now.quantity == old.most < goal.most
+    if was_reducing:
+        goal.most = old.most
+        goal.now = old.now
     elif trade and old.target and not (trade.rolled or trade.ended_by) and _has_left(old.target, trade.side):
-        trade.ended_by, goal.most = "target", ZERO
+        trade.ended_by = "target"
+        goal.most = ZERO
 
 
 def _has_left(target: Target, side: int) -> bool:
+    """Return whether a target asks to be flat or on the other side at once."""
     return any(leg.size * side <= 0.0 and not (leg.limit or leg.trigger) for leg in target.legs)
 
 
@@ -143,9 +172,9 @@ def _side_of(holding: Holding, legs: tuple[Leg, ...]) -> int:
     """Return the side to be on. Stop entries and exits leave a position as it is, and any other leg names its side."""
     for leg in legs:
         if not (leg.trigger or (leg.limit and not leg.size)):
-            return (leg.size > 0.0) - (leg.size < 0.0)
+            return sign(leg.size)
     side = holding.goal.side
-    return side if holding.goal.most and kept(holding, side)[1] else 0
+    return side if holding.goal.most and kept(holding, side).quantity else 0
 
 
 def state_levels(goal: Goal, levels: Levels | None) -> None:
@@ -158,19 +187,22 @@ def state_levels(goal: Goal, levels: Levels | None) -> None:
 
 
 def _hold_fraction(desk: Desk, holding: Holding, leg: Leg, old: Goal, equity: Decimal) -> None:
+    """Make the goal hold a fraction of a full position now. `old` is the goal that it replaces."""
     goal = holding.goal
-    wanted = abs(leg.size)
     legs = goal.target.legs if goal.target else ()
     is_comparable = old.side == goal.side and old.full_quantity == goal.full_quantity
-    before = old.target.legs if old.target and is_comparable else ()
-    if before and _orders(holding, before) == _orders(holding, legs):
-        # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
-        goal.now, goal.most = old.now, old.most
-        state_levels(goal, _changes(before[legs.index(leg)].levels, leg.levels))
+
+    # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
+    old_legs = old.target.legs if old.target and is_comparable else ()
+    if old_legs and _orders(holding, old_legs) == _orders(holding, legs):
+        goal.now = old.now
+        goal.most = old.most
+        state_levels(goal, _changes(old_legs[legs.index(leg)].levels, leg.levels))
         return
     state_levels(goal, leg.levels)
 
     # A changed size is that share of the present equity, whatever the position was bought for.
+    wanted = abs(leg.size)
     least_change = max(SAME, (desk.book.exits.min_resize_pct or 0.0) / 100 - SAME)
     is_repeated = is_comparable and old.now is not None and abs(old.now.size - wanted) < SAME
     size, quantity = kept(holding, goal.side)
@@ -178,9 +210,9 @@ def _hold_fraction(desk: Desk, holding: Holding, leg: Leg, old: Goal, equity: De
         size = present_size(desk, holding, equity)
         holding.trade.size = size if abs(wanted - size) >= least_change else wanted
 
-    if old.now and is_repeated and size < wanted + SAME:
+    if old.now and is_repeated and size < wanted + SAME:  # its entry goes on as it was sized
         goal.now = old.now
-    elif quantity and wanted < size + least_change:
+    elif quantity and wanted < size + least_change:  # it keeps or reduces the position, which needs no approval
         goal.most = quantity if wanted > size - least_change else reduced_to(holding, wanted)
         goal.now = SizedLeg(goal.side, wanted, quantity=goal.most, is_firm=True)
     else:
@@ -197,24 +229,35 @@ def _orders(holding: Holding, legs: tuple[Leg, ...]) -> list[object]:
 
 
 def _changes(before: Levels | None, levels: Levels | None) -> Levels | None:
+    """Return only those of the levels that differ from the ones `before`."""
     if before is None or levels is None:
         return levels
     return Levels(**{name: value for name, value in asdict(levels).items() if value != getattr(before, name)})
 
 
 def _hold_weight(desk: Desk, holding: Holding, leg: Leg, weight: float, equity: Decimal, tolerance_pct: float) -> None:
-    goal, price = holding.goal, exact(holding.market.price)
-    held, unit = goal.most, desk.unit(holding, price)
+    """Make the goal hold a share of equity now. A position within `tolerance_pct` of equity from that is left alone."""
+    goal = holding.goal
     goal.now = SizedLeg(goal.side, weight, levels=leg.levels)
     state_levels(goal, leg.levels)
+    held = goal.most
     if not held:
         return
+
+    price = exact(holding.market.price)
+    unit = desk.unit(holding, price)
     wanted = whole_lots(holding, exact(weight) * equity / unit) if unit > ZERO else held
     gap = whole_lots(holding, abs(wanted - held))
-    if wanted and (gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(holding, gap, price)):
-        goal.now.quantity, goal.now.is_firm, goal.most = held, True, max(held, wanted)
+    is_near_enough = gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(holding, gap, price)
+
+    # An increase is left to the sizer and to risk. The other two cases need no approval.
+    if wanted and is_near_enough:
+        goal.most = max(held, wanted)
+        goal.now.quantity = held
+        goal.now.is_firm = True
     elif wanted < held:
-        goal.most = goal.now.quantity = held - gap if wanted else ZERO
+        goal.most = held - gap if wanted else ZERO
+        goal.now.quantity = goal.most
         goal.now.is_firm = True
 
 
@@ -235,16 +278,25 @@ def rescale(holding: Holding, stated: Statement, scale: float) -> None:
 
 def size_late_reduction(desk: Desk, holding: Holding) -> None:
     """Recompute how much to sell to reach a target weight, if prices have moved before the whole exit could be sent."""
-    goal, held = holding.goal, holding.held(holding.goal.side)
+    goal = holding.goal
+    held = holding.held(goal.side)
     if goal.now is None or held <= goal.most or goal.sized_at == desk.priced_seq:
         return
+
+    # An exit that is already under way keeps its size.
     exits = (x.open for x in holding.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
     sent = sum(exits, ZERO)
-    is_sent = sent and held - goal.most - sent < holding.instrument.lot_size
-    if not is_sent and (unit := desk.unit(holding, exact(holding.market.price))) > ZERO:
-        wanted = whole_lots(holding, exact(goal.now.size) * max(desk.equity(), ZERO) / unit)
-        goal.most = goal.now.quantity = wanted and held - whole_lots(holding, max(held - wanted, ZERO))
-        goal.now.is_firm = True
+    if sent and held - goal.most - sent < holding.instrument.lot_size:
+        return
+    unit = desk.unit(holding, exact(holding.market.price))
+    if unit <= ZERO:
+        return
+
+    wanted = whole_lots(holding, exact(goal.now.size) * max(desk.equity(), ZERO) / unit)
+    to_sell = whole_lots(holding, max(held - wanted, ZERO))
+    goal.most = wanted and held - to_sell
+    goal.now.quantity = goal.most
+    goal.now.is_firm = True
 
 
 def reduced_to(holding: Holding, size: float) -> Decimal:
@@ -254,61 +306,91 @@ def reduced_to(holding: Holding, size: float) -> Decimal:
     leaves nothing to close, the whole quantity is kept.
     """
     held_size, held = kept(holding, holding.goal.side)
-    if not size or size >= held_size:
-        return held if size else ZERO
-    instrument, price = holding.instrument, abs(exact(holding.market.price))
+    if not size:
+        return ZERO
+    if size >= held_size:
+        return held
+
+    # What is kept must still be worth the venue's minimum at its stop, or that stop could not be placed.
+    instrument = holding.instrument
+    price = abs(exact(holding.market.price))
     stop = holding.trade.stop if holding.trade else None
-    least = max(instrument.lot_size, instrument.min_notional / instrument.multiplier / min(price, stop or price))
-    part = min(to_step(held * exact(1.0 - size / held_size), instrument.lot_size), whole_lots(holding, held - least))
-    return held if is_too_small(holding, part, price) else held - part
+    least_kept = max(instrument.lot_size, instrument.min_notional / instrument.multiplier / min(price, stop or price))
+
+    closed = to_step(held * exact(1.0 - size / held_size), instrument.lot_size)
+    closed = min(closed, whole_lots(holding, held - least_kept))
+    return held if is_too_small(holding, closed, price) else held - closed
 
 
 # The legs that wait for a price
 
 
 def _rest(desk: Desk, holding: Holding, legs: list[Leg], old: Goal) -> None:
-    goal, tick = holding.goal, holding.instrument.at(desk.now).tick_size
+    """Add a target's legs that wait for a price to the goal, as entries and as scale-outs."""
+    goal = holding.goal
     held_size, held = kept(holding, goal.side)
-    size = goal.now.size if goal.now and goal.most < held else max(held_size, goal.now.size if goal.now else 0.0)
+    size_now = goal.now.size if goal.now else 0.0
+    is_reducing = goal.now is not None and goal.most < held
+    base_size = size_now if is_reducing else max(held_size, size_now)  # once the leg at the market has traded
+
     for leg in legs:
-        side, wanted = (leg.size > 0.0) - (leg.size < 0.0) or goal.side, abs(leg.size)
-        reduces = leg.reduces or not wanted
-        limit = level_on_tick(exact(leg.limit), tick, side if reduces else -side) if leg.limit else None
-        trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None
-        is_filling = any(
-            x.has_filled and x.terms.is_entry(side, limit, trigger) for x in holding.orders.working.values()
-        )
-        if side == goal.side and (not wanted or abs(wanted - held_size) < SAME or is_filling):
+        sized = _on_ticks(desk, holding, leg)
+        is_own_side = sized.side == goal.side
+
+        # A leg's levels begin with its fill. They apply at once if the position is already there, or is to be closed.
+        is_held = abs(sized.size - held_size) < SAME or _is_filling(holding, sized)
+        if is_own_side and (is_held or not sized.size):
             state_levels(goal, leg.levels)
-        if reduces and side == goal.side:
-            goal.trims.append(SizedLeg(side, wanted, limit, None, leg.levels))
-        elif not reduces and (side != goal.side or wanted > size + SAME):
-            goal.adds.append(SizedLeg(side, wanted, limit, trigger, leg.levels))
-        elif not reduces and wanted > (goal.now.size if goal.now else 0.0):
-            goal.reached.append(SizedLeg(side, wanted, limit, trigger, leg.levels))
+
+        if leg.reduces or not leg.size:
+            if is_own_side:
+                goal.trims.append(sized)
+        elif not is_own_side or sized.size > base_size + SAME:
+            goal.adds.append(sized)
+        elif sized.size > size_now:
+            goal.reached.append(sized)
     goal.adds.sort(key=_SIZE)
     goal.trims.sort(key=_SIZE, reverse=True)
+
+    # The first entry of a new position opens with all levels that were stated so far.
     _inherit_levels(goal, old)
-    if goal.adds and goal.side and not (held or goal.now):  # the first entry opens with all levels stated so far
+    if goal.adds and goal.side and not (held or goal.now):
         state_levels(goal, goal.adds[0].levels)
         goal.adds[0].levels = goal.levels
     _keep_approved(holding, old)
     size_trims(holding)
 
 
+def _on_ticks(desk: Desk, holding: Holding, leg: Leg) -> SizedLeg:
+    """Return a resting leg with its side, and with its prices rounded to ticks away from the market."""
+    tick = holding.instrument.at(desk.now).tick_size
+    side = sign(leg.size) or holding.goal.side
+    direction = -side if leg.reduces or not leg.size else side
+    limit = level_on_tick(exact(leg.limit), tick, -direction) if leg.limit else None
+    trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None
+    return SizedLeg(side, abs(leg.size), limit, trigger, leg.levels)
+
+
+def _is_filling(holding: Holding, leg: SizedLeg) -> bool:
+    """Return whether a working entry with this leg's side and prices has begun to fill."""
+    orders = holding.orders.working.values()
+    return any(order.has_filled and order.terms.is_entry(leg.side, leg.limit, leg.trigger) for order in orders)
+
+
 def _inherit_levels(goal: Goal, old: Goal) -> None:
     """Let a stop entry that opens a position keep the levels that it leaves out when it is moved."""
     for side in 1, -1:
-        new, before = (next((leg for leg in each.adds if leg.side == side), None) for each in (goal, old))
+        new = next((leg for leg in goal.adds if leg.side == side), None)
+        before = next((leg for leg in old.adds if leg.side == side), None)
         if new and before and side not in (goal.side, old.side):
             new.levels = new.levels.over(before.levels) if new.levels else before.levels
 
 
 def _keep_approved(holding: Holding, old: Goal) -> None:
     """Let an entry that is stated again keep its quantity, so that its order keeps its place in the queue."""
-    approved = {(leg.side, leg.size, leg.limit, leg.trigger): leg for leg in old.adds if leg.is_firm}
+    approved = {leg.key: leg for leg in old.adds if leg.is_firm}
     for leg in holding.goal.adds:
-        before = approved.get((leg.side, leg.size, leg.limit, leg.trigger))
+        before = approved.get(leg.key)
         if before and before.levels == leg.levels and old.full_quantity == holding.goal.full_quantity:
             leg.quantity, leg.is_firm, leg.price = before.quantity, True, before.price
             leg.stop, leg.take_profit = before.stop, before.take_profit

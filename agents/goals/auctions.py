@@ -12,36 +12,48 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.adoption import with_levels_of
-from quorum.agents.state.trading import Statement, Timing
+from quorum.agents.state.goals import Statement, Timing
 from quorum.market.bars import grace_ns
 from quorum.market.periods import always_open
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import LAST_CALL_NS, Auction, OrderRequested
+from quorum.schemas.events.targets import Target
 
 LEAD_NS = 15 * NS_PER_MIN
 """How long before an auction its orders are placed. The NYSE takes those for the close until ten minutes before it."""
 
 
+def are_involved(desk: Desk, target: Target) -> bool:
+    """Return whether a target may be meant for an auction, or may replace one that is."""
+    return bool(desk.scheduled) or desk.book.execution.at in ("open", "close") or any(leg.at for leg in target.legs)
+
+
 def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | None:
-    """Queue the parts of a target that are to trade at the open or the close. Return the part to trade now, if any."""
-    for replaced in desk.scheduled.pop(holding.lead.name, ()):  # the levels that a target leaves out stay
+    """Queue the legs of a target that are to trade at the open or the close. Return the part to trade now, if any."""
+    # The new target replaces those that wait. It keeps their stop and take-profit, unless it states its own.
+    for replaced in desk.scheduled.pop(holding.lead.name, ()):
         stated.target = with_levels_of(replaced.target, stated.target)
-    legs, usual, before = stated.target.legs, desk.book.execution.at, holding.lead.signal.stated
+
+    # The book's own auction applies to a plain target that names none.
+    legs = stated.target.legs
+    usual = desk.book.execution.at
     if usual in ("open", "close") and len(legs) == 1 and not legs[0].waits:
         legs = (replace(legs[0], at=usual),)
     timed = [(_next(desk, holding, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
     if not timed:
         return stated
-    later = [
-        replace(stated, target=replace(stated.target, legs=(leg,)), timing=timing)
-        for timing, leg in sorted(timed, key=lambda each: each[0].at)
-    ]
+
+    timed.sort(key=lambda each: each[0].at)
+    later = [replace(stated, target=replace(stated.target, legs=(leg,)), timing=timing) for timing, leg in timed]
+    before = holding.signal.stated
     if len(legs) == 1 and before and _changes_only_levels(before, stated):  # a nearer stop must not wait
         return replace(later[0], timing=before.timing)
     _set(desk, holding, later)
     desk.touch(holding)
     if before:
         before.is_superseded = _wants_less(later[0], before)
+
+    # Even an empty rest is followed if the old goal has resting orders, since that cancels them.
     rest = tuple(leg for leg in legs if not leg.at)
     has_resting_legs = holding.goal.adds or holding.goal.trims
     return replace(stated, target=replace(stated.target, legs=rest)) if rest or has_resting_legs else None
@@ -58,7 +70,7 @@ def _wants_less(scheduled: Statement, before: Statement) -> bool:
 def schedule_again(desk: Desk, holding: Holding) -> None:
     """Let an entry that a halt has kept from its auction wait for the next one, if the book trades only at those."""
     goal = holding.goal
-    stated = holding.lead.signal.stated
+    stated = holding.signal.stated
     auction = desk.book.execution.at
     if auction not in ("open", "close") or goal.author != "strategy" or holding.lead.name in desk.scheduled:
         return
@@ -74,7 +86,7 @@ def is_superseded(holding: Holding) -> bool:
 
     If a halt has closed that position or held it back, it is not entered meanwhile.
     """
-    stated = holding.lead.signal.stated
+    stated = holding.signal.stated
     is_rolling = holding.trade is not None and holding.trade.rolled is not None
     return stated is not None and stated.is_superseded and holding.goal.author == "strategy" and not is_rolling
 
@@ -119,6 +131,11 @@ def withdraw_entries(desk: Desk, holding: Holding) -> None:
         _set(desk, holding, (replace(each, only_reduces=True) for each in scheduled if may_hold))
 
 
+def forget(desk: Desk, name: str) -> None:
+    """Drop the waiting targets of an instrument that has left the book."""
+    desk.scheduled.pop(name, None)
+
+
 def size_of(scheduled: Statement) -> float:
     """Return the position that a target which waits for an auction asks for, negative if short."""
     return scheduled.target.legs[0].size
@@ -130,16 +147,8 @@ def _set(desk: Desk, holding: Holding, scheduled: Iterable[Statement]) -> None:
         del desk.scheduled[holding.lead.name]
 
 
-def timing_of(desk: Desk, holding: Holding) -> Timing | None:
-    """Return the opening or closing auction in which the next order should trade.
-
-    Return None if none was requested, if it has passed, or if an exit is forced and cannot wait.
-    """
-    timing = holding.goal.timing
-    return timing if timing and desk.now <= timing.at and not _is_forced(desk, holding) else None
-
-
 def _is_forced(desk: Desk, holding: Holding) -> bool:
+    """Return whether a position must be closed now, and cannot wait for an auction."""
     return bool((holding.trade and holding.trade.ended_by) or desk.constrained(holding, "close"))
 
 
@@ -153,11 +162,15 @@ def point_out_missed_close(desk: Desk, holding: Holding, order: OrderRequested) 
         desk.alert("warning", text, holding.name)
 
 
-def place_from(desk: Desk, holding: Holding) -> int:
-    """Return the time until which an order waits for its auction or for the market to open, in ns; 0 if it need not
-    wait.
+def when_to_place(desk: Desk, holding: Holding) -> tuple[int, Auction | None]:
+    """Return the time in ns until which a new order waits, and the auction that it waits for, if any.
+
+    Without an auction, it waits for the market to open. The time is 0 if it need not wait.
     """
-    if timing := timing_of(desk, holding):
-        return timing.at
+    timing = holding.goal.timing
+    if timing and desk.now <= timing.at and not _is_forced(desk, holding):
+        return timing.at, timing.auction
+
     opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
-    return opens_at if opens_at > desk.now and desk.book.execution.at != "same_close" else 0
+    must_wait = opens_at > desk.now and desk.book.execution.at != "same_close"
+    return opens_at if must_wait else 0, None

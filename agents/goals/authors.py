@@ -16,11 +16,10 @@ from quorum.agents.goals.adoption import adopt, contradiction, is_exit, with_lev
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept, largest_size
-from quorum.agents.policy.rejections import MAX_LAG_NS
+from quorum.agents.policy.rejections import MAX_LAG_NS, NOT_CURRENT
+from quorum.agents.state.consensus import is_voided
+from quorum.agents.state.goals import ReceivedTargets, Statement
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import Statement
-from quorum.agents.state.voting import is_voided
-from quorum.agents.timetable import NOT_CURRENT
 from quorum.ledger.money import ZERO, exact
 from quorum.ledger.position import sign
 from quorum.market.bars import LATE_BARS
@@ -45,46 +44,63 @@ def objection(desk: Desk, event: TargetsStated) -> str:
 
 
 def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
-    last, settings = desk.answers, desk.book.strategy
+    """Return why targets come from the wrong program or the wrong time, or an empty string if they do not.
+
+    The book's own strategy names the last journal record that it `saw`. Another program names its newest `bar_end`.
+    """
+    settings = desk.book.strategy
     if settings.rule != "external" and not (settings.is_hosted and event.saw):
         return "the book takes no targets from another program; set `strategy.rule: external`"
     if not (event.saw or event.bar_end):
         return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
     if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
         return "they name a bar or a journal record of the future"
+
+    # Of two copies of a program, the one with the higher epoch is followed.
+    last = desk.received
     if event.epoch > desk.now + MAX_LAG_NS:  # or no later start could outbid it
         return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < last.epoch:
         return f"a producer with the epoch {last.epoch} has taken over; raise `epoch`, or resume the book to forget it"
+
     bar_ends = (last.bar_ends.get(each.instrument, 0) for each in event.targets)
     is_older = event.saw <= last.saw if event.saw else event.bar_end < max(bar_ends, default=0)
     return "a newer answer or new settings have replaced them" if is_older else ""
 
 
 def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
-    if (name := target.instrument) not in desk.holdings:
+    """Return why this book cannot follow a target, or an empty string if it can."""
+    name = target.instrument
+    if name not in desk.holdings:
         return f"the book does not trade {name}"
     if problem := contradiction(target.legs):
         return f"{name} has {problem}"
+
+    most = largest_size(desk.limits) if unit == "fraction" else MAX_WEIGHT
     for leg in target.legs:
         if unit == "weight" and (leg.limit or leg.trigger or target.full_quantity):
             return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
         if leg.at and desk.book.execution.rests:
             return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
-        if not abs(leg.size) <= (most := largest_size(desk.limits) if unit == "fraction" else MAX_WEIGHT):
+        if not abs(leg.size) <= most:  # also for NaN
             return f"{name} has the size {leg.size:g}; a {unit} is from -{most} to {most}"
     return ""
 
 
 def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
     """Store the target positions that a strategy has sent, multiplied by `scale`. All are sized on the same equity."""
-    answers = desk.answers
-    answers.saw, answers.epoch = event.saw or answers.saw, event.epoch
+    received = desk.received
+    received.saw = event.saw or received.saw
+    received.epoch = event.epoch
+    tolerance_pct = event.tolerance_pct or 0.0
+
     for target in event.targets:
         holding = desk.holdings[target.instrument].trading
-        stated = Statement(_unless_overtaken(desk, holding, event, target), event.id, event.unit, scale)
-        stated.stated_at = desk.now
-        stated.tolerance_pct, answers.bar_ends[target.instrument] = event.tolerance_pct or 0.0, event.bar_end
+        received.bar_ends[target.instrument] = event.bar_end
+        usable = _unless_overtaken(desk, holding, event, target)
+        stated = Statement(usable, event.id, event.unit, scale, tolerance_pct, stated_at=desk.now)
+
+        # The desk waits for its own strategy. Another program's target may arrive too late to open anything.
         if event.saw or holding.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
             state(desk, holding, stated, equity)
         else:
@@ -93,7 +109,7 @@ def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decim
 
 def forget_epoch(desk: Desk) -> None:
     """Accept targets of any epoch again, in case a wrong one has locked the strategy out."""
-    desk.answers.epoch = 0
+    desk.received.epoch = 0
 
 
 def _state_late(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
@@ -135,8 +151,9 @@ def without_side(target: Target, side: int) -> Target:
 
 def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
     """Apply the strategy's new target position now, or queue it for the opening or closing auction that it names."""
-    if now := auctions.schedule(desk, holding, stated):
-        _follow(desk, holding, now, equity)
+    due_now = auctions.schedule(desk, holding, stated) if auctions.are_involved(desk, stated.target) else stated
+    if due_now:
+        _follow(desk, holding, due_now, equity)
 
 
 def follow_schedule(desk: Desk, holding: Holding) -> None:
@@ -150,27 +167,42 @@ def follow_schedule(desk: Desk, holding: Holding) -> None:
 def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
     """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
     # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
-    exits = tuple(filter(is_exit, stated.target.legs))
-    others = tuple(leg for leg in stated.target.legs if not is_exit(leg))
-    if exits and others:
+    legs = stated.target.legs
+    if len(legs) > 1 and any(map(is_exit, legs)):
         if holding.trade or holding.goal.now:
-            _follow(desk, holding, replace(stated, target=replace(stated.target, legs=exits)), equity)
-        stated.target = replace(stated.target, legs=others)
+            only_exit = replace(stated.target, legs=tuple(filter(is_exit, legs)))
+            _follow(desk, holding, replace(stated, target=only_exit), equity)
+        stated.target = replace(stated.target, legs=tuple(leg for leg in legs if not is_exit(leg)))
 
-    signal, name = holding.lead.signal, holding.lead.name
-    size = next((leg.size for leg in stated.target.legs if not leg.reduces), None)
-    if size is None:
-        size = holding.goal.side * min(kept(holding, holding.goal.side)[0], float(largest_size(desk.limits)))
-    before, signal.stated, stated.side = signal.stated, stated, sign(size)
-    if stated.unit == "fraction" and (before is None or stated.side != (0 if before.is_spent else before.side)):
+    size = _size_wanted(desk, holding, stated.target)
+    stated.side = sign(size)
+    before = holding.signal.stated
+    holding.signal.stated = stated
+
+    # A change of side is logged, and later events name that as their cause.
+    side_before = before.side if before and not before.is_spent else 0
+    if stated.unit == "fraction" and (before is None or stated.side != side_before):
+        name = holding.lead.name
         reason = stated.target.reason
         stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
-    if holding.goal.author == "strategy" and not overrules(desk, holding):
+
+    if holding.goal.author == "strategy" and not (holding.signal.vote and overrules(desk, holding)):
         adopt(desk, holding, stated, equity)
     else:
         desk.touch(holding)
-    if before and before.side == stated.side and not before.is_spent:  # in case it becomes the goal again
+
+    # The stored target gets the levels that it has left out, in case it becomes the goal again later.
+    if before and before.side == stated.side and not before.is_spent:
         stated.target = with_levels_of(before.target, stated.target)
+
+
+def _size_wanted(desk: Desk, holding: Holding, target: Target) -> float:
+    """Return the signed size of a target's first entry. A target with only scale-outs wants what is held."""
+    for leg in target.legs:
+        if not leg.reduces:
+            return leg.size
+    side = holding.goal.side
+    return side * min(kept(holding, side).size, float(largest_size(desk.limits)))
 
 
 def withdraw_entries(desk: Desk, holding: Holding) -> None:
@@ -178,21 +210,25 @@ def withdraw_entries(desk: Desk, holding: Holding) -> None:
     auctions.withdraw_entries(desk, holding)
     if holding.goal.author == "strategy":
         drop_entries(holding)
-    if stated := holding.lead.signal.stated:
+    if stated := holding.signal.stated:
         stated.target = replace(stated.target, legs=())
 
 
-def dismiss_strategy(desk: Desk, holding: Holding) -> None:
-    """Drop the entries of a strategy that was replaced. Its stop and take-profit stay only with an open position."""
-    withdraw_entries(desk, holding)
-    if holding.goal.author == "strategy" and not holding.trade:
-        holding.goal.levels = None
-        holding.goal.new_levels = None
+def dismiss_strategy(desk: Desk) -> None:
+    """Drop the entries of a strategy that was replaced, and ignore its answers that are still on their way."""
+    desk.received = ReceivedTargets(saw=desk.seq - 1)
+    for holding in desk.listed:
+        withdraw_entries(desk, holding)
+
+        # Its stop and take-profit stay only with an open position.
+        if holding.goal.author == "strategy" and not holding.trade:
+            holding.goal.levels = None
+            holding.goal.new_levels = None
 
 
 def return_to_strategy(desk: Desk, holding: Holding) -> None:
     """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
-    stated = holding.lead.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)
+    stated = holding.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)
     if stated.is_spent:  # its own reason is about the position that has ended
         flat = replace(stated.target, legs=(Leg(size=0.0),), reason="the strategy wants flat")
         stated = replace(stated, target=flat, stated_at=desk.now)
@@ -211,7 +247,7 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
     As a new signal, it allows re-entry after a stop.
     """
     holding = desk.holdings[vote.instrument].trading
-    signal, lifetime = holding.lead.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    signal, lifetime = holding.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
     signal.vote, signal.vote_ends_at = vote, holding.lead.clock.after(desk.now, lifetime)
     signal.is_vote_followed, signal.spent_side, holding.goal.sized_at = False, 0, 0
     desk.touch(holding)
@@ -229,7 +265,7 @@ def overrules(desk: Desk, holding: Holding) -> bool:
     """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
     it.
     """
-    vote, settings, stated = votes.vote_on(desk, holding), desk.book.strategy, holding.lead.signal.stated
+    vote, settings, stated = votes.vote_on(desk, holding), desk.book.strategy, holding.signal.stated
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in holding.constraints:
         return False
     if settings.rule == "none":
@@ -242,26 +278,38 @@ def overrules(desk: Desk, holding: Holding) -> bool:
 
 def follow_vote(desk: Desk, holding: Holding) -> None:
     """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
-    signal, vote = holding.lead.signal, votes.vote_on(desk, holding)
     if holding.goal.request or holding is not holding.trading:
         return
+    vote = votes.vote_on(desk, holding)
+    has_rule = desk.book.strategy.rule != "none"
+
+    # An override lasts as long as its vote. Without a rule, the position stays until the next vote.
     if vote and overrules(desk, holding):
-        if not (signal.is_vote_followed and holding.goal.author == "vote"):
-            size = float(max(SIDES[vote.action], -holding.is_shortable))
-            target = Target(instrument=holding.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
-            stated = Statement(target, vote.id, stated_at=vote.observed_at)
-            adopt(desk, holding, stated, max(desk.equity(), ZERO), "vote")
-            signal.is_vote_followed = True
-        if desk.book.strategy.rule != "none":
-            desk.wake(signal.vote_ends_at, holding)
-    elif holding.goal.author == "vote" and desk.book.strategy.rule != "none":
+        if not (holding.signal.is_vote_followed and holding.goal.author == "vote"):
+            _adopt_vote(desk, holding, vote)
+        if has_rule:
+            desk.wake(holding.signal.vote_ends_at, holding)
+    elif holding.goal.author == "vote" and has_rule:
         return_to_strategy(desk, holding)
+
+    # A vote against a position ends its round trip. The goal stays, and enters again once a vote allows that.
     trade = holding.trade
     if vote and trade and not trade.ended_by and votes.closes(desk, holding, trade.side):
         if holding.goal.side == trade.side:  # otherwise the strategy has left it first
             trade.left_for = votes.reason_of(vote)
-        trade.ended_by, trade.rolled = "target", None
+        trade.ended_by = "target"
+        trade.rolled = None
         holding.trade = trade if holding.position.quantity else None
+
+
+def _adopt_vote(desk: Desk, holding: Holding, vote: ConsensusReached) -> None:
+    """Make a full position on the vote's side the goal. SELL means flat where the instrument cannot be shorted."""
+    side = SIDES[vote.action]
+    size = 0.0 if side < 0 and not holding.is_shortable else float(side)
+    target = Target(instrument=holding.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
+    stated = Statement(target, vote.id, stated_at=vote.observed_at)
+    adopt(desk, holding, stated, max(desk.equity(), ZERO), "vote")
+    holding.signal.is_vote_followed = True
 
 
 # A vote on all weights
@@ -282,26 +330,39 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
 
     Where a weight is unchanged, earlier orders continue.
     """
-    expected, equity = votes.expected_weights(desk), max(desk.equity(), ZERO)
-    desk.answers.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    expected = votes.expected_weights(desk)
+    equity = max(desk.equity(), ZERO)
+    desk.received.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
+
     for name, holding in sorted(desk.holdings.items()):
         weight = weights.get(name, 0.0)
         is_pending = name in desk.scheduled or (holding.wait and not holding.wait.for_exits_since)
         if weight * scale != expected.get(name, 0.0) or is_pending:
-            said = {x.model: x.weights for x in vote.votes if x.weights is not None and name not in x.keeps}
-            answers = ", ".join(f"{model} {100 * each.get(name, 0.0):.4g} %" for model, each in said.items())
-            reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"
-            target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason[:MAX_NOTE_CHARS])
+            reason = _reason_for_weight(vote, name, weight, scale)
+            target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)
             state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id, stated_at=desk.now), equity)
-        elif weight and (leg := holding.goal.now) and leg.is_firm and not holding.goal.request:
-            leg.size = abs(weight * scale)  # in case its rest has to be sized again
+            continue
+
+        # The goal stays. It learns the weight that its position has now, in case its rest has to be sized again.
+        leg = holding.goal.now
+        if weight and leg and leg.is_firm and not holding.goal.request:
+            leg.size = abs(weight * scale)
             if stated := holding.signal.stated:
-                stated.target, stated.scale = replace(stated.target, legs=(Leg(size=weight),)), scale
+                stated.target = replace(stated.target, legs=(Leg(size=weight),))
+                stated.scale = scale
+
+
+def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: float) -> str:
+    """Return the weight of an instrument in words, with the answer of each model that has named one."""
+    said = {each.model: each.weights for each in vote.votes if each.weights is not None and name not in each.keeps}
+    answers = ", ".join(f"{model} {100 * weights.get(name, 0.0):.4g} %" for model, weights in said.items())
+    reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"
+    return reason[:MAX_NOTE_CHARS]
 
 
 def expire_weights(desk: Desk) -> None:
     """Drop the unfilled entries of a rebalance, because the models' vote on those weights has expired."""
-    desk.answers.votes_end_at = NEVER
+    desk.received.votes_end_at = NEVER
     for holding in desk.listed:
         missed.report_unreached(desk, holding, "the vote has expired first")
         withdraw_entries(desk, holding)

@@ -19,8 +19,8 @@ from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.moves import ANY_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.agents.goals.progress import give_up
 from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.state.goals import Managed, Trade
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import Managed, Trade
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.execution import ExitKind
@@ -37,7 +37,7 @@ def _function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
 def follow(desk: Desk, holding: Holding) -> None:
     """Apply the exit rules whose price or time has been reached, and register the next price or time to wake up at.
 
-    Levels are compared as floats, as in `see`.
+    Levels are compared as floats, as in `step.on_market_data`.
     """
     trade = holding.trade
     if not (trade and trade.managed and holding.goal.side == trade.side) or trade.ended_by or trade.rolled:

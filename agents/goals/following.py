@@ -7,10 +7,9 @@ quotes between them, and these count only with `exits.follow: ticks`.
 from __future__ import annotations
 
 from decimal import Decimal
-from math import inf
 
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Trade
+from quorum.agents.state.goals import Trade
 from quorum.ledger.money import exact, plain, to_tick
 from quorum.market.frame import BAR
 from quorum.schemas.events.execution import Trail
@@ -56,18 +55,13 @@ def watch_gain(desk: Desk, holding: Holding, side: int, level: float) -> None:
     """Arrange for the exit rules to run again when the price passes `level` in the position's favor."""
     market = holding.market
     if not follows_ticks(desk) and side * market.price > side * level:
-        watch_next_close(holding)  # only a tick is beyond it, and so will be many more
+        holding.watch_next_close()  # only a tick is beyond it, and so will be many more
     elif follows_ticks(desk) and market.row and market.row[0] == BAR:
-        holding.quiet_from = inf  # the next bar may pass it and close below
+        holding.watch_next_price()  # the next bar may pass it and close below
     elif side > 0:
-        holding.quiet_to = min(holding.quiet_to, level)
+        holding.watch_above(level)
     else:
-        holding.quiet_from = max(holding.quiet_from, level)
-
-
-def watch_next_close(holding: Holding) -> None:
-    """Arrange for an instrument's exits and orders to be evaluated again when its next bar closes."""
-    holding.wake_bar = min(holding.wake_bar, holding.market.bars + 1)
+        holding.watch_below(level)
 
 
 def trails_of(desk: Desk, holding: Holding, rules_pct: float | None, atr: Decimal) -> tuple[Trail, ...]:

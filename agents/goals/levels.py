@@ -10,7 +10,7 @@ from quorum.agents.goals import following
 from quorum.agents.goals.votes import backing
 from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
-from quorum.agents.state.trading import SizedLeg, Trade, Trigger
+from quorum.agents.state.goals import SizedLeg, Trade, Trigger
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
 from quorum.schemas.events.targets import Levels
 
@@ -46,11 +46,17 @@ def set_own_levels(desk: Desk, holding: Holding, leg: SizedLeg, price: Decimal) 
     goal, side = holding.goal, leg.side
     if leg.is_firm and leg.price and leg is not goal.now:
         return
+
+    # It is expected to fill at its trigger if that is still ahead, and never beyond its limit.
     if leg.trigger and side * (leg.trigger - price) > ZERO:
         price = leg.trigger
-    leg.price = leg.limit if leg.limit and side * (price - leg.limit) > ZERO else price
+    if leg.limit and side * (price - leg.limit) > ZERO:
+        price = leg.limit
+    leg.price = price
+
     levels = (goal.levels if leg is goal.now else leg.levels) or _NONE
-    tick, vote = holding.instrument.at(desk.now).tick_size, backing(desk, holding, side)
+    tick = holding.instrument.at(desk.now).tick_size
+    vote = backing(desk, holding, side) if holding.signal.vote else None
     leg.stop = _own_stop(desk, holding, leg, levels, vote.stop_price if vote else None, tick)
     leg.take_profit = _own_take_profit(desk, holding, leg, levels, vote.target_price if vote else None, tick)
 
@@ -58,23 +64,26 @@ def set_own_levels(desk: Desk, holding: Holding, leg: SizedLeg, price: Decimal) 
 def _own_stop(
     desk: Desk, holding: Holding, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
 ) -> Trigger | None:
-    side, price, settings, stop = leg.side, leg.price, desk.book.strategy, None
+    """Return the nearest of the stops that the strategy's `levels`, the book's settings and the vote ask for."""
+    stop = None
     if levels.stop:
-        stop = Trigger(level_on_tick(exact(levels.stop), tick, -side))
-    if settings.stop_atr:
-        stop = _nearer(leg, stop, Trigger(None, atr_distance(holding, settings.stop_atr, tick)))
+        stop = Trigger(level_on_tick(exact(levels.stop), tick, -leg.side))
+    if atrs := desk.book.strategy.stop_atr:
+        stop = _nearer(leg, stop, Trigger(distance=atr_distance(holding, atrs, tick)))
     for percent in levels.stop_pct, levels.trail_pct, desk.book.exits.stop_pct:
         if percent:
-            stop = _nearer(leg, stop, _in_percent(percent, price, tick))
+            stop = _nearer(leg, stop, _in_percent(percent, leg.price, tick))
+
     # A vote's stop that the price has passed counts only if there is no other. Risk then rejects the entry.
-    if voted and (stop is None or on_side(voted, float(price), -side)):
-        stop = _nearer(leg, stop, Trigger(level_on_tick(exact(voted), tick, -side)))
+    if voted and (stop is None or on_side(voted, float(leg.price), -leg.side)):
+        stop = _nearer(leg, stop, Trigger(level_on_tick(exact(voted), tick, -leg.side)))
     return stop
 
 
 def _own_take_profit(
     desk: Desk, holding: Holding, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
 ) -> Trigger | None:
+    """Return the take-profit that the strategy's `levels` ask for, or else the vote's, or else the book's."""
     if levels.take_profit:
         return Trigger(level_on_tick(exact(levels.take_profit), tick, leg.side))
     if levels.take_profit_pct:
@@ -90,7 +99,7 @@ def _books_take_profit(desk: Desk, holding: Holding, leg: SizedLeg, tick: Decima
     """Return the nearer of the take-profits that the book's settings give."""
     levels = []
     if atrs := desk.book.strategy.take_profit_atr:
-        levels.append(Trigger(None, atr_distance(holding, atrs, tick)))
+        levels.append(Trigger(distance=atr_distance(holding, atrs, tick)))
     percent = desk.book.exits.take_profit_pct
     if percent and (leg.side > 0 or percent < 100):  # noqa: PLR2004 - no price falls by 100 %
         levels.append(_in_percent(percent, leg.price, tick))
@@ -114,13 +123,16 @@ def _nearer(leg: SizedLeg, stop: Trigger | None, other: Trigger) -> Trigger:
 def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trigger | None]:
     """Return the stop and the take-profit to place with an entry order.
 
-    An entry that adds to a position uses that position's levels, so that all parts close together. It keeps its own
-    stop if that is a tighter fixed price. It keeps its own take-profit if that is a fixed price, or if the entry would
-    fill beyond the position's take-profit.
+    An entry that adds to a position uses that position's levels, so that all parts close together.
     """
-    side, trade, goal = leg.side, holding.trade, holding.goal
+    side = leg.side
+    trade = holding.trade
+    goal = holding.goal
+
+    # Before a position is open, its levels are those that its first entry is expected to have.
     if trade and trade.side == side and not trade.ended_by:
-        stop, profit = trade.stop, trade.take_profit
+        stop = trade.stop
+        profit = trade.take_profit
     else:
         first = goal.now if goal.now and goal.now.side == side else next(x for x in goal.adds if x.side == side)
         if first is leg:
@@ -128,12 +140,17 @@ def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trig
         tick = holding.instrument.tick_size
         stop = level_on_tick(price_of(first.stop, first.price, -side), tick, -side)
         profit = level_on_tick(price_of(first.take_profit, first.price, side), tick, side)
-    own = _NONE if leg is goal.now else leg.levels or _NONE
+    own = leg.levels if leg.levels and leg is not goal.now else _NONE
+
+    # An add keeps its own stop if that is a nearer price, or if it would fill beyond the position's stop.
     is_nearer = own.stop and leg.stop and tightest(side, stop, leg.stop.price) != stop
     keeps_stop = not stop or is_nearer or ((own.stop or own.stop_pct) and side * (leg.price - stop) <= ZERO)
-    keeps_profit = own.take_profit or (own.take_profit_pct and profit and side * (profit - leg.price) <= ZERO)
-    shared_profit = Trigger(profit) if profit else None
-    return leg.stop if keeps_stop else Trigger(stop), leg.take_profit if keeps_profit else shared_profit
+    its_stop = leg.stop if keeps_stop else Trigger(stop)
+
+    # It keeps its own take-profit if that is a price, or if it would fill beyond the position's.
+    if own.take_profit or (own.take_profit_pct and profit and side * (profit - leg.price) <= ZERO):
+        return its_stop, leg.take_profit
+    return its_stop, Trigger(profit) if profit else None
 
 
 # Open positions
@@ -151,16 +168,24 @@ def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
     if trade.trail_pct:
         _trail(desk, holding, trade)
     trade.best_price = None
+
     stop = tightest(side, trade.stated_stop, trade.widest_stop)
     for leg in goal.adds:
         if leg.side != side:
             stop = tightest(side, stop, leg.trigger)
+    if stop is None and (goal.adds or goal.trims):
+        _point_out_waiting_stop(desk, holding, trade)
     return stop
+
+
+def is_tighter(trade: Trade, stop: Decimal | None) -> bool:
+    """Return whether a stop at this price risks no more than the position's present one. None stands for no stop."""
+    return tightest(trade.side, trade.stop, stop) == stop
 
 
 def move_stop(holding: Holding, trade: Trade, stop: Decimal | None) -> None:
     """Set a position's stop price. If the stop is widened, it also replaces the separate stops of later entries."""
-    if tightest(trade.side, trade.stop, stop) != stop:
+    if not is_tighter(trade, stop):
         trade.stops = {}
         holding.goal.sized_at = 0  # an add that was sized by the nearer stop would risk more than its budget
     trade.stop = stop
@@ -172,10 +197,12 @@ def keep_stop(trade: Trade) -> None:
 
 
 def _take_levels(holding: Holding, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
+    """Apply newly stated levels to an open position. A percentage counts from its average entry price."""
+
     def level(price: float | None, percent: float | None, way: int) -> Decimal | None:
         if not percent:
             return level_on_tick(exact(price), tick, way) if price else None
-        entry = trade.rolled[1] if trade.rolled else holding.entry_price()
+        entry = trade.rolled.entry_price if trade.rolled else holding.entry_price()
         entry = round(entry / tick, 6) * tick if tick else entry  # the rounding of an average must not cost a tick
         return level_on_tick(entry + way * distance_of(entry, exact(percent), tick), tick, way)
 
@@ -189,23 +216,31 @@ def _take_levels(holding: Holding, trade: Trade, levels: Levels, tick: Decimal |
 
 def _trail(desk: Desk, holding: Holding, trade: Trade) -> None:
     """Let the stop follow the best price, and ask for a decision at the price that would move it next."""
-    side, stop, tick = trade.side, trade.widest_stop, holding.instrument.at(desk.now).tick_size
+    side = trade.side
+    tick = holding.instrument.at(desk.now).tick_size
     best = following.best_price(desk, holding, trade)
     price = exact(holding.market.price if best is None else best)
-    factor, step = 1 - side * exact(trade.trail_pct) / 100, price_step(price, tick)
+    factor = 1 - side * exact(trade.trail_pct) / 100  # from a price to its stop
+
+    least_move = price_step(price, tick)
     if following.follows_ticks(desk):
-        step = max(step, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
-    if not stop or (best is not None and side * (price * factor - stop) >= step):
-        stop = trade.widest_stop = level_on_tick(price * factor, tick, -side) or step
+        least_move = max(least_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
+
+    stop = trade.widest_stop
+    if not stop or (best is not None and side * (price * factor - stop) >= least_move):
+        stop = level_on_tick(price * factor, tick, -side) or least_move
+        trade.widest_stop = stop
         trade.widest_kind = "trailing_stop"
-    following.watch_gain(desk, holding, side, float((stop + side * step / 2) / factor))
+
+    # Half a step early, so that the rounding of floats cannot miss the next move.
+    following.watch_gain(desk, holding, side, float((stop + side * least_move / 2) / factor))
 
 
-def point_out_waiting_stop(desk: Desk, holding: Holding, trade: Trade) -> None:
+def _point_out_waiting_stop(desk: Desk, holding: Holding, trade: Trade) -> None:
     """Alert once if a position has no stop because the strategy put its stop only on an order that has
     not filled yet.
     """
-    goal, signal = holding.goal, holding.lead.signal
+    goal, signal = holding.goal, holding.signal
     waiting = (leg.levels for leg in (*goal.adds, *goal.trims) if leg.levels and leg.size and leg.side == trade.side)
     if not signal.was_told_of_stop and any(each.stop or each.stop_pct for each in waiting):
         signal.was_told_of_stop, advice = True, "to have one now, also return Want(side * fraction, stop=...)"

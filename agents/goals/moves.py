@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
+from quorum.agents.state.goals import ExitMemory, Managed
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import ExitMemory, Managed
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_tick
 from quorum.market.calendar import Clock
 from quorum.schemas.base import NS_PER_MIN

@@ -16,8 +16,9 @@ from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.policy.suggested_levels import on_side
+from quorum.agents.state.goals import Ending, Goal, Managed, SizedLeg, Trade, Why
+from quorum.agents.state.orders import Lot, Order, Terms
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import Ending, Lot, Managed, Order, SizedLeg, Terms, Trade, Why
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import CUT_SHORT, DECLINED, PASSED, OrderFilled
@@ -40,35 +41,56 @@ _IN_WORDS: dict[Why, str] = {
 
 def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
     """Stop wanting a long or a short position until the strategy's next target. An opposite stop entry stays active."""
-    goal, trade = holding.goal, holding.trade
-    if goal.side == side and why in ("passed", "time limit"):
+    goal = holding.goal
+    is_goals_side = goal.side == side
+    if is_goals_side and why in ("passed", "time limit"):
         missed.report_unreached(desk, holding, _IN_WORDS[why])
-    others = [leg for leg in goal.adds if leg.side != side]
-    if goal.side == side or len(others) < len(goal.adds):
-        goal.adds, holding.lead.signal.spent_side = others, side
+
+    # The signal behind this side must not open it again.
+    if is_goals_side or any(leg.side == side for leg in goal.adds):
+        goal.adds = [leg for leg in goal.adds if leg.side != side]
+        holding.signal.spent_side = side
         if goal.author == "strategy":
             end_signal(desk, holding, side, why)
-    if goal.side == side:
-        goal.side, goal.most, goal.now, goal.trims, goal.levels, goal.new_levels = 0, ZERO, None, [], None, None
+    if is_goals_side:
+        _turn_to(goal, 0)
+        goal.now = None
         goal.reached = []
+
+    # Whatever is still held on this side is closed at the next decision.
+    trade = holding.trade
     if trade and trade.side == side:
-        trade.ended_by, trade.rolled = why, None
+        trade.ended_by = why
+        trade.rolled = None
         holding.trade = trade if holding.held(side) else None
     desk.touch(holding)
 
 
+def _turn_to(goal: Goal, side: int) -> None:
+    """Give a goal another side, or none (0). It keeps no position, levels or scale-outs of the old one."""
+    goal.side = side
+    goal.most = ZERO
+    goal.levels = None
+    goal.new_levels = None
+    goal.trims = []
+
+
 def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
-    """Mark the strategy's long or short signal as used up, as after a stop, so that it does not open the position
-    again.
-    """
-    holding.ending, name = Ending(desk.seq, side, why, desk.now), holding.lead.name
-    stated, goal = holding.lead.signal.stated, holding.goal
+    """Lock out the strategy's long or short signal, as after a stop, so that it does not open the position again."""
+    holding.ending = Ending(desk.seq, side, why, desk.now)
     auctions.drop_side(desk, holding, side)
-    if stated and (goal.adds or goal.side == -side != 0):
+    stated = holding.signal.stated
+    if stated is None:
+        return
+
+    # A target with an entry on the other side lives on for that side.
+    goal = holding.goal
+    if goal.adds or (goal.side and goal.side == -side):
         stated.side = -side
-    elif stated and not stated.is_spent:
+    elif not stated.is_spent:
         stated.is_spent = True
         if stated.unit == "fraction":
+            name = holding.lead.name
             reason = f"the strategy wants flat: {_IN_WORDS[why]}"
             desk.emit(PositionWanted, name, desk.cause, instrument=name, position=0.0, reason=reason)
 
@@ -79,10 +101,18 @@ def drop_entries(holding: Holding) -> None:
     The next target can enter again, even if it repeats the last one.
     """
     goal = holding.goal
-    if goal.entries and holding.held(goal.side) <= goal.most:  # a fill that outruns its cancel stays, too
-        goal.most = max(goal.most, min(holding.reach(goal.side), max(leg.quantity for leg in goal.entries)))
-    goal.now, goal.adds, goal.reached, goal.lapses_at = None, [], [], NEVER
-    goal.target = goal.target and replace(goal.target, legs=())
+
+    # An entry may still fill before its cancel arrives. That fill is kept, too.
+    if goal.entries and holding.held(goal.side) <= goal.most:
+        largest = max(leg.quantity for leg in goal.entries)
+        goal.most = max(goal.most, min(holding.reach(goal.side), largest))
+
+    goal.now = None
+    goal.adds = []
+    goal.reached = []
+    goal.lapses_at = NEVER
+    if goal.target:
+        goal.target = replace(goal.target, legs=())
 
 
 def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") -> None:
@@ -109,15 +139,20 @@ def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
 
 def pass_time(desk: Desk, holding: Holding) -> None:
     """Drop expired entries and end a wanted position at its time limit, or set a timer if that time is still ahead."""
-    if holding.goal.lapses_at <= desk.now:
+    goal = holding.goal
+    if goal.lapses_at <= desk.now:
         drop_entries(holding)
-    desk.wake(holding.goal.lapses_at, holding)
-    target = holding.goal.target
-    if target and target.until > desk.now:
-        desk.wake(target.until, holding)
-    elif target and target.until and holding.goal.timed_side:
-        give_up(desk, holding, holding.goal.timed_side, "time limit")
-    elif target and target.until:
+    elif goal.lapses_at < NEVER:
+        desk.wake(goal.lapses_at, holding)
+
+    until = goal.target.until if goal.target else 0
+    if not until:
+        return
+    if until > desk.now:
+        desk.wake(until, holding)
+    elif goal.timed_side:
+        give_up(desk, holding, goal.timed_side, "time limit")
+    else:
         give_up_all(desk, holding, "time limit")
 
 
@@ -126,40 +161,57 @@ def settle_for(holding: Holding, leg: SizedLeg, quantity: Decimal) -> None:
 
     A reduced size is final. Otherwise each new price could free a little room and cause another small order.
     """
-    cut, leg.quantity, leg.is_firm = leg.quantity - quantity, quantity, True
-    for above in holding.goal.adds if cut else ():
+    cut = leg.quantity - quantity
+    leg.quantity = quantity
+    leg.is_firm = True
+    if not cut:
+        return
+
+    # A leg's quantity is the whole position at its price, so the legs above shrink by as much.
+    for above in holding.goal.adds:
         if above.side == leg.side and above.size > leg.size and not above.is_firm:
             above.quantity -= cut
 
 
 def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
-    """Decide what becomes of the unfilled rest of an entry order that has ended.
-
-    If a limit or the balance left no room for the rest, the entry counts as complete. After a halt, and for a market
-    entry, the rest is sized again before a retry. But if the price has already passed the stop or take-profit of an
-    opening market entry, the trade is over, as if it had filled and closed at once. An entry that the account cannot
-    take is dropped.
-    """
-    goal, terms, trade = holding.goal, entry.terms, holding.trade
+    """Decide what becomes of the unfilled rest of an entry order that has ended, for the executor's `reason`."""
+    goal = holding.goal
+    terms = entry.terms
     if goal.side != terms.side and not (entry.has_filled or terms.limit or terms.trigger):
         missed.report(desk, holding, terms.side, "the signal has ended before the venue filled the order")
-    has_passed = reason == PASSED and goal.unit == "fraction" and not entry.is_canceling
     for leg in (goal.now, *goal.adds):
-        if leg is None or not terms.is_entry(leg.side, leg.limit, leg.trigger):
-            continue
-        held = holding.held(leg.side)
-        if reason in CUT_SHORT and trade and held and (leg.is_firm or not entry.has_filled):
-            settle_for(holding, leg, min(leg.quantity, held))
-            trade.size = leg.size if leg is goal.now else max(trade.size, leg.size)
-            goal.adds = [each for each in goal.adds if each is not leg]
-        elif has_passed and leg is goal.now and not holding.reach(leg.side):
-            drop_leg(desk, holding, leg, "passed")
-        elif (reason.startswith(DECLINED) and not entry.is_canceling) or goal.request:
-            drop_leg(desk, holding, leg)
-        elif styles.applies_to(desk, holding, leg) and not entry.is_canceling:
-            _follow_limit_entry(holding, leg, entry)
-        elif leg.quantity > held and (leg is goal.now or desk.constrained(holding, "stop", "close")):
-            _retry(holding, leg)
+        if leg and terms.is_entry(leg.side, leg.limit, leg.trigger):
+            _follow_end_of_leg(desk, holding, leg, entry, reason)
+
+
+def _follow_end_of_leg(desk: Desk, holding: Holding, leg: SizedLeg, entry: Order, reason: str) -> None:
+    """Settle, drop or retry the leg whose entry order has ended."""
+    goal = holding.goal
+    trade = holding.trade
+    held = holding.held(leg.side)
+    is_at_market = leg is goal.now
+    is_unasked = not entry.is_canceling
+
+    # A limit or the balance has left no headroom for the rest, so the entry counts as complete.
+    if reason in CUT_SHORT and trade and held and (leg.is_firm or not entry.has_filled):
+        settle_for(holding, leg, min(leg.quantity, held))
+        trade.size = leg.size if is_at_market else max(trade.size, leg.size)
+        goal.adds = [each for each in goal.adds if each is not leg]
+
+    # The price was already beyond the stop or take-profit, so the trade is over, as if it had closed at once.
+    elif reason == PASSED and is_unasked and is_at_market and goal.unit == "fraction" and not holding.reach(leg.side):
+        drop_leg(desk, holding, leg, "passed")
+
+    # The account cannot take it, or it was a manual trade, which is tried once.
+    elif (reason.startswith(DECLINED) and is_unasked) or goal.request:
+        drop_leg(desk, holding, leg)
+
+    elif is_unasked and styles.applies_to(desk, holding, leg):
+        _follow_limit_entry(holding, leg, entry)
+
+    # Prices will have moved by the time of the next order.
+    elif leg.quantity > held and (is_at_market or desk.constrained(holding, "stop", "close")):
+        _retry(holding, leg)
 
 
 def _follow_limit_entry(holding: Holding, leg: SizedLeg, entry: Order) -> None:
@@ -198,7 +250,8 @@ def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
     if not holding.held(side):
         give_up(desk, holding, side, "closed")
     elif goal.side == side:
-        goal.most += (change := holding.held(side) - abs(before))
+        change = holding.held(side) - abs(before)
+        goal.most += change
         for leg in (goal.now, *goal.adds):
             if leg and leg.side == side:
                 leg.quantity += change
@@ -225,47 +278,67 @@ def follow_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | 
     `before` is the signed position before the fill.
     """
     side = 1 if fill.side == "buy" else -1
-    if before * side < ZERO and order is None and holding.held(-side):  # the rest stays, with its stop
+    has_reduced = before * side < ZERO
+    if has_reduced and order is None and holding.held(-side):  # the rest stays, with its stop
         follow_adjustment(desk, holding, before)
-    elif before * side < ZERO:
-        _reduced(desk, holding, -side, order, abs(before))
-    if (lot := holding.orders.lots.get(fill.order)) and lot.held:
+    elif has_reduced:
+        if holding.trade and not holding.trade.ended_by:
+            _reduced(desk, holding, holding.trade, -side, order, abs(before))
+        if not (holding.held(-side) or _is_between_contracts(holding)):
+            _closed(desk, holding, -side)
+
+    # One fill can close a position and open the opposite one.
+    lot = holding.orders.lots.get(fill.order)
+    if lot and lot.held:
         _increased(desk, holding, fill, lot, max(before * side, ZERO))
 
 
-def _reduced(desk: Desk, holding: Holding, side: int, order: Order | None, before: Decimal) -> None:
-    goal, trade, held = holding.goal, holding.trade, holding.held(side)
-    if trade and not trade.ended_by:
-        if order and _is_abandoned(holding, trade, before):
-            trade.ended_by = "target"
-        elif order is None or order.protects:
-            why: Why = "closed" if order is None else "stop" if order.terms.role == "stop" else "take-profit"
-            give_up(desk, holding, side, why)
-        elif order.terms.limit and order.terms.role == "exit" and goal.side == side:
-            _trimmed(desk, holding, trade, order, before)
-        elif trade.rolled:
-            return
-        elif goal.now and goal.side == side and goal.now.quantity == held:
-            trade.size = goal.now.size
-        else:
-            trade.size *= float(held / before)
-            if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
-                size_again(holding)
-    if not held:
-        _closed(desk, holding, side)
+def _is_between_contracts(holding: Holding) -> bool:
+    """Return whether a future is being closed for a roll, so that its round trip goes on in the next contract."""
+    trade = holding.trade
+    return trade is not None and trade.rolled is not None and not trade.ended_by
+
+
+def _reduced(desk: Desk, holding: Holding, trade: Trade, side: int, order: Order | None, before: Decimal) -> None:
+    """Update a round trip that has not been ended yet, after a fill has reduced its position from `before`."""
+    goal = holding.goal
+    held = holding.held(side)
+    if order is None:
+        give_up(desk, holding, side, "closed")
+    elif _is_abandoned(holding, trade, before):
+        trade.ended_by = "target"
+    elif order.protects:
+        give_up(desk, holding, side, "stop" if order.terms.role == "stop" else "take-profit")
+    elif order.terms.limit and order.terms.role == "exit" and goal.side == side:
+        _trimmed(desk, holding, trade, order, before)
+    elif trade.rolled:  # the position keeps its size in the next contract
+        return
+    elif goal.now and goal.side == side and goal.now.quantity == held:
+        trade.size = goal.now.size
+    else:
+        trade.size *= float(held / before)
+        if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
+            size_again(holding)
 
 
 def _closed(desk: Desk, holding: Holding, side: int) -> None:
-    goal = holding.goal
+    """End the round trip of a position that is now closed, and decide whether its goal may open it again."""
     if holding.trade and holding.trade.ended_by not in (None, "target"):
-        holding.lead.signal.spent_side = side  # a vote from before the last fill is no new signal
+        holding.signal.spent_side = side  # a vote from before the last fill is no new signal
     holding.trade = None
-    goal.adds, goal.reached = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size), []
-    if goal.side == side and (goal.request or not (goal.now or goal.adds)):
+
+    # The legs of a ladder that had filled are missing again.
+    goal = holding.goal
+    goal.adds = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size)
+    goal.reached = []
+    if goal.side != side:
+        return
+
+    if goal.request or not goal.entries:
         give_up(desk, holding, side, "closed")
-    elif goal.side == side and all(leg.side != side for leg in goal.entries):  # nothing is left to reverse
+    elif all(leg.side != side for leg in goal.entries):  # nothing is left to reverse
         give_up_all(desk, holding, "closed")
-    elif goal.side == side:  # a constraint has closed it, so it is entered afresh once that is lifted
+    else:  # a restriction has closed it, so it is entered afresh once that is lifted
         size_again(holding)
 
 
@@ -283,98 +356,160 @@ def _is_abandoned(holding: Holding, trade: Trade, held: Decimal) -> bool:
 
 
 def _trimmed(desk: Desk, holding: Holding, trade: Trade, order: Order, before: Decimal) -> None:
-    goal, held = holding.goal, holding.held(trade.side)
+    """Update the goal after a scale-out has reduced the position from `before`."""
+    goal = holding.goal
+    held = holding.held(trade.side)
     if not held:
         give_up(desk, holding, trade.side, "limit exit")
         return
     trade.size *= float(held / before)
+
+    # A scale-out brings its own stop and take-profit once its order has filled, even if an add has left more to close.
     for leg in goal.trims:
-        if leg.limit == order.terms.limit and not order.open:  # an add may have left it more to close
+        if leg.limit == order.terms.limit and not order.open:
             state_levels(goal, leg.levels)
-    for leg in [leg for leg in goal.trims if held <= leg.quantity < before]:
+
+    # Each scale-out that the position has fallen to is done.
+    done = [leg for leg in goal.trims if held <= leg.quantity < before]
+    for leg in done:
         goal.trims.remove(leg)
         state_levels(goal, leg.levels)
-        trade.size = leg.size if leg.quantity == held else trade.size
-    goal.most, goal.now, goal.reached = min(goal.most, held), None, []
+        if leg.quantity == held:
+            trade.size = leg.size
+
+    # What was sold is not bought back.
+    goal.most = min(goal.most, held)
+    goal.now = None
+    goal.reached = []
     if trade.rolled:
-        trade.rolled = trade.rolled[0] - (before - held), trade.rolled[1]
+        trade.rolled = trade.rolled._replace(quantity=trade.rolled.quantity - (before - held))
 
 
 def _increased(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
-    goal, side, held = holding.goal, lot.side, holding.held(lot.side)
-    legs = [leg for leg in (goal.now, *goal.adds) if leg and leg.side == side and leg.quantity > before]
-    trade = holding.trade if holding.trade and holding.trade.side == side else None
-    if legs and not before and goal.side != side and not goal.now:  # of two stop entries, this one has filled first
-        goal.side, goal.most, goal.levels, goal.new_levels, goal.trims = side, ZERO, None, None, []
+    """Open or enlarge the round trip after an entry's fill. `before` is what was held on its side."""
+    goal = holding.goal
+    side = lot.side
+    held = holding.held(side)
+    legs = [leg for leg in goal.entries if leg.side == side and leg.quantity > before]
+    filled_leg = legs[0] if legs else None
+
+    # Of two stop entries on opposite sides, the first to fill decides the goal's side.
+    if legs and not before and goal.side != side and not goal.now:
+        _turn_to(goal, side)
         goal.adds = [leg for leg in goal.adds if leg.side == side]
-    if trade is None:
-        trade = holding.trade = _opened(desk, holding, fill, lot, legs[0] if legs else None)
-    elif trade.rolled and not before:
-        trade.entry_offset, trade.rolled, trade.size = trade.rolled[1] - fill.price, None, 0.0
+
+    trade = holding.trade
+    if trade is None or trade.side != side:
+        trade = _opened(desk, holding, fill, lot, filled_leg)
+        holding.trade = trade
+    elif trade.rolled and not before:  # the roll has arrived in the next contract
+        trade.entry_offset = trade.rolled.entry_price - fill.price
+        trade.rolled = None
+        trade.size = 0.0
     else:
-        _added(trade, fill, lot, legs[0] if legs else None, float(before / held))
+        _added(trade, fill, lot, filled_leg, float(before / held))
+
+    # The size grows by the legs that the fill serves. Any more is no longer wanted, but the next target must know of
+    # it.
+    accounted_for = before
     if legs and goal.side == side and not trade.ended_by:
         _reach_legs(holding, trade, legs, before)
-        before = legs[-1].quantity
-    if held > before:  # no leg asks for this any more, but the next target must know that it is held
-        trade.size += lot.size * float((held - before) / lot.ordered)
+        accounted_for = legs[-1].quantity
+    if held > accounted_for:
+        trade.size += lot.size * float((held - accounted_for) / lot.ordered)
 
 
 def _opened(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
-    """Begin a trade with the levels that its entry was placed with."""
-    side, goal, stop = lot.side, holding.goal, lot.stop.price if lot.stop else None
+    """Begin a round trip with the levels that its entry was placed with. `leg` is None if it is no longer wanted."""
+    side = lot.side
+    stop = lot.stop.price if lot.stop else None
     trade = Trade(side, min(fill.occurred_at, desk.now), stated_stop=stop, stop=stop)
     trade.take_profit = lot.take_profit.price if lot.take_profit else None
-    levels = leg and (goal.levels if leg is goal.now else leg.levels)
-    trade.trail_pct = (levels and levels.trail_pct) or 0.0
+    if leg:
+        levels = holding.goal.levels if leg is holding.goal.now else leg.levels
+        trade.trail_pct = (levels and levels.trail_pct) or 0.0
+
     if desk.exits:
         atr = measured_atr(desk, holding)
         trade.managed = Managed(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
         if not atr:
             text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
             desk.alert("info", f"{holding.name}: {text}", holding.name)
+
     if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
-        tick, atrs = holding.instrument.at(desk.now).tick_size, desk.book.strategy.stop_atr
-        distances = [atr_distance(holding, atrs, tick)] if atrs else []
-        percents = trade.trail_pct, desk.book.exits.stop_pct
-        distances += [distance_of(fill.price, exact(percent), tick) for percent in percents if percent]
-        if (vote := backing(desk, holding, side)) and (voted := on_side(vote.stop_price, float(fill.price), -side)):
-            distances.append(abs(fill.price - exact(voted)))
-        if distances:
-            trade.widest_stop = tightest(-side, stop, level_on_tick(fill.price - side * min(distances), tick, -side))
+        trade.widest_stop = _widest_stop(desk, holding, trade, fill.price)
     return trade
 
 
+def _widest_stop(desk: Desk, holding: Holding, trade: Trade, fill_price: Decimal) -> Decimal | None:
+    """Return the stop beyond which no later target may move a new position's, or None if only the strategy sets one.
+
+    It is the nearest of the stops that the book's settings, trailing and the vote ask for.
+    """
+    side = trade.side
+    tick = holding.instrument.at(desk.now).tick_size
+    distances = []
+    if atrs := desk.book.strategy.stop_atr:
+        distances.append(atr_distance(holding, atrs, tick))
+    percents = trade.trail_pct, desk.book.exits.stop_pct
+    distances += [distance_of(fill_price, exact(percent), tick) for percent in percents if percent]
+    vote = backing(desk, holding, side)
+    voted_stop = on_side(vote.stop_price, float(fill_price), -side) if vote else None
+    if voted_stop:
+        distances.append(abs(fill_price - exact(voted_stop)))
+    if not distances:
+        return None
+
+    # The stop that was placed with the entry stays, even if the fill has made it a little wider than that.
+    nearest = level_on_tick(fill_price - side * min(distances), tick, -side)
+    return tightest(-side, trade.stop, nearest)
+
+
 def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
-    if lot.held == fill.quantity and not (leg and leg.has_filled):
+    """Update a round trip after a fill has enlarged it. `share_before` is the old position's share of the new one."""
+    is_first_fill = lot.held == fill.quantity
+    if is_first_fill and not (leg and leg.has_filled):  # a retry of the same leg is no new add
         trade.adds += 1
-    stop = lot.stop.price if lot.stop and lot.held == fill.quantity else None
-    if stop and not trade.stop:  # it would end the whole position, so it protects all of it, and later adds too
-        trade.stop = trade.stated_stop = stop
+
+    # An add may bring a stop. If the position has none, that stop would end all of it, so it protects all of it.
+    stop = lot.stop.price if lot.stop and is_first_fill else None
+    if stop and not trade.stop:
+        trade.stop = stop
+        trade.stated_stop = stop
     elif stop and tightest(trade.side, trade.stop, stop) != trade.stop:
         trade.stops[fill.order] = stop
+
+    # The gain in earlier futures contracts belongs only to the part that was held in them.
     if trade.adds:
         trade.entry_offset *= exact(share_before)
 
 
 def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: Decimal) -> None:
     """Count an increase towards the legs above the earlier position, and drop the resting ones that it completes."""
-    goal, held = holding.goal, holding.held(trade.side)
+    goal = holding.goal
+    held = holding.held(trade.side)
     for leg in legs:
+        # The trade's vote factor is the mean of its legs' factors, weighted by what each adds.
         if not leg.has_filled and leg.size > trade.size:
             added = 1.0 - trade.size / leg.size
             trade.vote_factor += added * (leg.vote_factor - trade.vote_factor)
         leg.has_filled = True
+
+        # A resting leg brings its levels with its fill. Those in percent follow the new average price.
         if leg is not goal.now:
             state_levels(goal, leg.levels)
-        elif leg.levels and trade.adds:  # the average price has changed
+        elif leg.levels and trade.adds:
             state_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
-        if held < leg.quantity:
+
+        if held < leg.quantity:  # it has filled in part
             trade.size += (leg.size - trade.size) * float((held - before) / (leg.quantity - before))
-        else:
-            trade.size, before, leg.is_firm = leg.size, leg.quantity, True
-        if held <= leg.quantity:
             break
+        trade.size = leg.size
+        leg.is_firm = True
+        before = leg.quantity
+        if held == leg.quantity:
+            break
+
     goal.most = max(goal.most, min(held, legs[-1].quantity))
     if goal.adds:
         goal.reached += [leg for leg in goal.adds if leg.side == trade.side and leg.quantity <= held]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from decimal import Decimal
 
 from msgspec.structs import replace
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.adoption import size_trims
 from quorum.agents.goals.sizer import kept, whole_lots
-from quorum.agents.state.trading import Goal, Managed, SizedLeg, Trigger
+from quorum.agents.state.goals import Goal, Managed, Rolled, SizedLeg, Trade, Trigger
 from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
 from quorum.ledger.money import exact, level_on_tick, plain, to_tick
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
@@ -32,7 +33,7 @@ def split_goal(desk: Desk, holding: Holding, split: CorporateActionApplied) -> N
         lambda price: plain(to_tick(per_new_share(price, split), split.tick_size)),
         lambda quantity: new_lots(quantity, split, opens=True),
     )
-    if holding.signal.vote:
+    if holding.signal.vote and holding is holding.lead:  # each listing has its own split, but they share the vote
         holding.signal.vote = with_levels(holding.signal.vote, split.factor)
     if holding.trade and holding.trade.managed:
         holding.trade.managed.atr = per_new_share(holding.trade.managed.atr, split)
@@ -44,6 +45,26 @@ def move_to_listing(old: Holding, new: Holding) -> None:
     """Move a wanted position to another venue's listing of the same asset, when orders are routed there."""
     new.goal, new.ending, old.goal = old.goal, old.ending, Goal()
     old.lead.routed_to, new.goal.sized_at = old.listings.index(new), 0
+
+
+def find_trading_listings(desk: Desk) -> None:
+    """After new settings, route each symbol to the listing with its position, or else with its goal."""
+    leads = (each for each in desk.listed if each.lead is each)
+    for lead in leads:
+        trading = max(lead.listings, key=lambda each: (each.name in desk.active, bool(each.goal.target)))
+        lead.routed_to = lead.listings.index(trading)
+        for other in lead.listings:
+            if other is not trading:
+                other.goal = Goal()
+
+
+@contextmanager
+def tried_at(listing: Holding, goal: Goal) -> Iterator[None]:
+    """Give a listing another goal for the duration of a dry run."""
+    own = listing.goal
+    listing.goal = goal
+    yield
+    listing.goal = own
 
 
 def round_legs(desk: Desk, holding: Holding) -> None:
@@ -61,7 +82,7 @@ def begin_roll(holding: Holding) -> None:
     """
     trade = holding.trade
     if trade and not (trade.rolled or trade.ended_by):
-        trade.rolled = holding.held(trade.side), holding.entry_price()
+        trade.rolled = Rolled(holding.held(trade.side), holding.entry_price())
 
 
 def spread_of(old: Holding, new: Holding) -> float:
@@ -75,15 +96,28 @@ def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
     """Transfer the wanted position and the round trip from a closed, expiring future to the next contract."""
     if old.goal.request:  # a manual position ends with its contract
         old.goal = Goal(cause=old.goal.cause, author="operator")
-    goal, (size, quantity) = old.goal, kept(old, old.goal.side)
-    if (quantity := min(quantity, goal.most)) and not (goal.now and goal.now.quantity >= quantity):
+
+    # The next contract enters what was kept in the old one, as a quantity that is already approved.
+    goal = old.goal
+    size, quantity = kept(old, goal.side)
+    quantity = min(quantity, goal.most)
+    if quantity and not (goal.now and goal.now.quantity >= quantity):
         goal.now = SizedLeg(goal.side, size, quantity=quantity, is_firm=True)
-    new.goal, new.trade, new.ending = goal, old.trade if quantity else None, old.ending
-    new.signal.stated, old.signal.stated, old.goal, old.trade = old.signal.stated, None, Goal(), None
-    tick, spread = new.instrument.at(desk.now).tick_size, exact(float(f"{spread_of(old, new):.10g}"))
-    ratio = old.instrument.multiplier / new.instrument.multiplier
+
+    new.goal = goal
+    new.trade = old.trade if quantity else None
+    new.ending = old.ending
+    new.signal.stated = old.signal.stated
     if old.name in desk.scheduled:
         desk.scheduled[new.name] = desk.scheduled.pop(old.name)
+    old.goal = Goal()
+    old.trade = None
+    old.signal.stated = None
+
+    # Prices move by the difference between the contracts, and quantities by the ratio of their multipliers.
+    tick = new.instrument.at(desk.now).tick_size
+    spread = exact(float(f"{spread_of(old, new):.10g}"))
+    ratio = old.instrument.multiplier / new.instrument.multiplier
     _restate(
         desk, new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio)
     )
@@ -92,6 +126,8 @@ def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
 
 
 def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) -> None:
+    """Convert every price and every quantity in an instrument's targets, goal and round trip with these functions."""
+
     def moved(old: float | None) -> float | None:
         return old and float(price(exact(old)))
 
@@ -105,8 +141,9 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
 
     goal, trade = holding.goal, holding.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
-    for stated in filter(None, (holding.signal.stated, *desk.scheduled.get(holding.name, ()))):
-        stated.target = target(stated.target)
+    if holding is holding.lead:  # the listings of a symbol share its targets
+        for stated in filter(None, (holding.signal.stated, *desk.scheduled.get(holding.name, ()))):
+            stated.target = target(stated.target)
     goal.most, goal.sized_at = quantity(goal.most), 0
     goal.levels, goal.new_levels = levels(goal.levels), levels(goal.new_levels)
     for leg in filter(None, (goal.now, *goal.adds, *goal.reached, *goal.trims)):
@@ -115,15 +152,21 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
         leg.is_firm &= bool(leg.quantity)  # less than a lot is left, which risk must say
         leg.limit, leg.trigger = leg.limit and price(leg.limit), leg.trigger and price(leg.trigger)
     if trade:
-        trade.stop, trade.stated_stop, trade.widest_stop, trade.take_profit = (
-            level and price(level) for level in (trade.stop, trade.stated_stop, trade.widest_stop, trade.take_profit)
-        )
-        trade.best_price = moved(trade.best_price)
-        trade.stops = {entry: price(stop) for entry, stop in trade.stops.items()}
-        trade.rolled = trade.rolled and (quantity(trade.rolled[0]), price(trade.rolled[1]))
-        if trade.managed:
-            _restate_managed(trade.managed, lambda signed: trade.side * price(trade.side * signed))
+        _restate_trade(trade, price, quantity)
     size_trims(holding)
+
+
+def _restate_trade(trade: Trade, price: Restate, quantity: Restate) -> None:
+    trade.stop = trade.stop and price(trade.stop)
+    trade.stated_stop = trade.stated_stop and price(trade.stated_stop)
+    trade.widest_stop = trade.widest_stop and price(trade.widest_stop)
+    trade.stops = {entry: price(stop) for entry, stop in trade.stops.items()}
+    trade.take_profit = trade.take_profit and price(trade.take_profit)
+    trade.best_price = trade.best_price and float(price(exact(trade.best_price)))
+    if trade.rolled:
+        trade.rolled = Rolled(quantity(trade.rolled.quantity), price(trade.rolled.entry_price))
+    if trade.managed:  # its prices are negated for a short
+        _restate_managed(trade.managed, lambda signed: trade.side * price(trade.side * signed))
 
 
 def _restate_managed(managed: Managed, price: Restate) -> None:

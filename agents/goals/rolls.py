@@ -1,29 +1,12 @@
-"""Rolls a position from a future that is about to expire into the next contract."""
+"""Watches the stop, the take-profit and the time limit of a position that is between two futures contracts."""
 
 from __future__ import annotations
 
-from math import inf
-
-from quorum.agents import timetable
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import restating
 from quorum.agents.goals.progress import give_up
-from quorum.agents.state.trading import Trade
+from quorum.agents.state.goals import Trade
 from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN
-
-
-def roll(desk: Desk, future: Holding) -> None:
-    """Advance a futures roll: record the expiring position, and once it is closed, continue it in the next contract."""
-    successor = desk.holdings.get(future.instrument.roll_to)
-    if not (successor and timetable.EXPIRING in future.constraints and timetable.NOT_CURRENT in successor.constraints):
-        return
-    if timetable.is_left(desk, future):
-        restating.finish_roll(desk, future, successor)
-        timetable.follow_timetable(desk, successor)
-        desk.touch(successor)
-    else:
-        restating.begin_roll(future)
 
 
 def end_if_over(desk: Desk, holding: Holding, trade: Trade) -> None:
@@ -35,7 +18,7 @@ def end_if_over(desk: Desk, holding: Holding, trade: Trade) -> None:
         desk.wake(due, holding)
     before, market, side = desk.predecessors.get(holding.name), holding.market, trade.side
     if before and not holding.reach(side):
-        holding.quiet_from = inf
+        holding.watch_next_price()
     if not (before and market.row) or holding.reach(side) or market.priced_at <= before.instrument.closes_at:
         return
     kind, _, _, _, _, values, _ = market.row

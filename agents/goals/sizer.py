@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Context, Decimal
 from math import sqrt
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,8 +20,8 @@ from quorum.agents.goals.votes import backing, conviction
 from quorum.agents.policy.rejections import Denial
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE
+from quorum.agents.state.goals import SizedLeg, Trigger
 from quorum.agents.state.memory import Totals
-from quorum.agents.state.trading import SizedLeg, Trigger
 from quorum.ledger.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.risk import RiskSettings
@@ -36,6 +37,17 @@ NEAREST_STOP_ATR = 0.5
 PROBE = Decimal("0.1")
 """Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
 _FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
+
+
+class Amount(NamedTuple):
+    """A position on one side, in both of the ways in which it is counted."""
+
+    size: float
+    """In the unit of the strategy's targets, such as a fraction of a full position."""
+    quantity: Decimal
+
+
+_NOTHING = Amount(0.0, ZERO)
 
 
 def largest_size(limits: RiskSettings) -> int:
@@ -57,16 +69,16 @@ def is_too_small(holding: Holding, quantity: Decimal, price: Decimal) -> bool:
     return quantity < instrument.lot_size or quantity * abs(price) * instrument.multiplier < instrument.min_notional
 
 
-def kept(holding: Holding, side: int) -> tuple[float, Decimal]:
-    """Return the long (`side` 1) or short (-1) position as (size in the unit of the strategy's target, quantity).
+def kept(holding: Holding, side: int) -> Amount:
+    """Return the long (`side` 1) or short (-1) position that a new target may keep.
 
-    Both are 0 if there is no such position, or if it is being stopped out. During a futures roll, the quantity is the
-    one that is being rolled.
+    It is nothing if there is no such position, or if it is being stopped out. During a futures roll, the quantity is
+    the one that is being rolled.
     """
     trade = holding.trade
     if trade is None or trade.side != side or trade.ended_by:
-        return 0.0, ZERO
-    return trade.size, trade.rolled[0] if trade.rolled else holding.held(side)
+        return _NOTHING
+    return Amount(trade.size, trade.rolled.quantity if trade.rolled else holding.held(side))
 
 
 def present_size(desk: Desk, holding: Holding, equity: Decimal) -> float:
@@ -91,26 +103,38 @@ def present_size(desk: Desk, holding: Holding, equity: Decimal) -> float:
     return float(quantity / full) / trade.vote_factor
 
 
+def needs_sizing(desk: Desk, holding: Holding) -> bool:
+    """Return whether an instrument's entries have no size yet, or one from before the last change of equity."""
+    return not holding.goal.sized_at or holding.goal.sized_at < desk.priced_seq
+
+
 def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None:
     """Compute the quantities of entries that are not yet approved, at current prices. Return a denial if that fails."""
-    goal, price, denial = holding.goal, exact(holding.market.price), None
-    below: dict[int, tuple[float, Decimal]] = {}
+    goal = holding.goal
+    price = exact(holding.market.price)
+    denial = None
+    below: dict[int, tuple[float, Decimal]] = {}  # by side, the size and the quantity once the last leg has filled
     for leg in goal.entries:
-        size, quantity = below.get(leg.side) or kept(holding, leg.side)
         set_own_levels(desk, holding, leg, price)
+        held = kept(holding, leg.side)
+        size, quantity = below.get(leg.side, held)
+
         rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
         if not leg.is_firm:
             if leg is goal.now and goal.unit == "fraction":  # prices may have moved while it waited
                 size = present_size(desk, holding, equity)
             found = _quantity(desk, holding, leg, size, quantity, price, equity)
-            if isinstance(found, Decimal):
-                held = kept(holding, leg.side)[1]
-                leg.quantity = held + whole_lots(holding, found - held) if found > held else found
-                rest = found - leg.quantity
+            if isinstance(found, Denial):
+                denial = found
+                leg.quantity = max(leg.quantity, whole_lots(holding, quantity))
             else:
-                leg.quantity, denial = max(leg.quantity, whole_lots(holding, quantity)), found
-        is_passed = leg is goal.now and leg.quantity < quantity <= goal.most
-        below[leg.side] = (size, quantity) if is_passed else (leg.size, leg.quantity + rest)
+                is_increase = found > held.quantity
+                leg.quantity = held.quantity + whole_lots(holding, found - held.quantity) if is_increase else found
+                rest = found - leg.quantity
+
+        # If the ladder has already filled beyond its leg at the market, the next leg builds on what is held.
+        is_overtaken = leg is goal.now and leg.quantity < quantity <= goal.most
+        below[leg.side] = (size, quantity) if is_overtaken else (leg.size, leg.quantity + rest)
     goal.sized_at = 0 if denial else desk.priced_seq
     return denial
 
@@ -119,14 +143,21 @@ def _quantity(
     desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, price: Decimal, equity: Decimal
 ) -> Decimal | Denial:
     """Return the position at a leg before rounding, given the size and the quantity of the position just below it."""
+    # A buy limit is sized at the last price, because that is higher and the order then cannot be too large.
     if leg.trigger:
         price = max(price, leg.trigger) if leg.side > 0 else min(price, leg.trigger)
     elif leg.limit and leg.side < 0:
         price = max(price, leg.limit)
-    if (unit := desk.unit(holding, price)) <= ZERO:
-        return Denial("no exchange rate" if price > ZERO else "price below one tick" if price else "stale price")
+
+    if not price:
+        return Denial("stale price")
+    unit = desk.unit(holding, price)
+    if unit <= ZERO:
+        return Denial("no exchange rate" if price > ZERO else "price below one tick")
     if desk.uses_atr and holding.market.bars < desk.book.features.atr:
         return _too_few_bars(holding, desk.book.features.atr)
+
+    # A target counts in weights, in a stated quantity, or in fractions of a full position.
     if holding.goal.unit == "weight":
         return max(quantity, whole_lots(holding, exact(leg.size) * equity / unit))
     if stated := holding.goal.full_quantity:
@@ -138,22 +169,29 @@ def _increased(
     desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, unit: Decimal, equity: Decimal
 ) -> Decimal | Denial:
     """Return a position of this size and quantity with the part of a full position that it lacks to reach a leg."""
-    part = max(leg.size - size, 0.0)
     leg.clamps = ()
     leg.vote_factor = 1.0
     full = desk.limits.order_quantity or _full_position(desk, holding, leg, unit, equity)
-    if not isinstance(full, Decimal):
+    if isinstance(full, Denial):
         return full
     if desk.limits.sizing == "risk_per_trade" and size and quantity:  # a stop that has come near would make it huge
         full = min(full, quantity / exact(size))
-    if part > 1.0 and (target := holding.goal.target):  # only a target can ask for leverage, not the sum of past adds
-        full *= exact(min(part, largest_size(desk.limits), max([1.0, *(abs(each.size) for each in target.legs)])))
+
+    # Only a target can ask for leverage, and not the sum of past adds.
+    increase = full
+    part = max(leg.size - size, 0.0)
+    target = holding.goal.target
+    if part > 1.0 and target:
+        largest_leg = max([1.0, *(abs(each.size) for each in target.legs)])
+        increase *= exact(min(part, largest_size(desk.limits), largest_leg))
+
+    # Each factor that makes it smaller is logged with the approval.
     for name, value, factor in _scalings(desk, holding, leg.side, part):
-        leg.clamps += (_clamp(name, value, full * unit, full * unit * exact(factor)),)
-        full *= exact(factor)
+        leg.clamps += (_clamp(name, value, increase * unit, increase * unit * exact(factor)),)
+        increase *= exact(factor)
         if name != "fraction":
             leg.vote_factor *= factor
-    return quantity + full if leg.at_most is None else min(quantity + full, leg.at_most)
+    return quantity + increase if leg.at_most is None else min(quantity + increase, leg.at_most)
 
 
 def _within_stated_size(
@@ -192,18 +230,24 @@ def _scalings(desk: Desk, holding: Holding, side: int, part: float) -> Iterator[
 
 def _full_position(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal) -> Decimal | Denial:
     """Return the quantity of a full position. No method gets more than `order_pct`, so no estimate makes it huge."""
-    limits, most = desk.limits, equity * exact(desk.order_pct()) / 100
+    limits = desk.limits
+    most = equity * exact(desk.order_pct()) / 100
     if limits.sizing == "fixed_fraction":
         return most / unit
     if limits.sizing == "kelly":
         return _by_kelly(desk, holding, leg, unit, equity, most) / unit
+
+    # The other two methods divide a budget of risk by the risk of one unit, which is a distance in price.
     if limits.sizing == "volatility":
-        budget_pct, risk = limits.target_volatility_pct, _yearly_volatility(desk, holding)
+        budget_pct = limits.target_volatility_pct
+        risk = _yearly_volatility(desk, holding)
     else:
+        budget_pct = limits.risk_per_trade_pct
         stop, _ = protection_of(holding, leg)
-        budget_pct, risk = limits.risk_per_trade_pct, loss_at_stop(desk, holding, leg.side, leg.price, stop)
+        risk = loss_at_stop(desk, holding, leg.side, leg.price, stop)
     if isinstance(risk, Denial):
         return risk
+
     asked = equity * exact(budget_pct) / 100 / desk.unit(holding, exact(risk))
     if asked * unit > most:
         leg.clamps = (_clamp("order_pct", desk.order_pct(), asked * unit, most),)
@@ -211,16 +255,21 @@ def _full_position(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, e
 
 
 def _by_kelly(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal, most: Decimal) -> Decimal:
-    """Return the notional of a full position. The venue must still take the least one once it is scaled and rounded."""
-    limits, totals, lot = desk.limits, desk.memory.totals, holding.instrument.lot_size * unit
+    """Return the notional of a full position by the Kelly criterion: at least a small probe, and at most `most`."""
+    limits = desk.limits
+    totals = desk.memory.totals
     asked = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
+
+    # The venue must still take the probe after it has been scaled down and rounded to lots.
+    lot = holding.instrument.lot_size * unit
     smallest = max(holding.instrument.min_notional * desk.rate(holding), lot / 2) + lot
     for _, _, factor in _scalings(desk, holding, leg.side, leg.size):
         smallest /= exact(factor or 1.0)
-    if asked < (probe := max(most * PROBE, smallest)) < most:
-        leg.clamps = (
-            replace(_clamp("kelly_fraction", limits.kelly_fraction, most, probe), reason=_doubt(totals, limits)),
-        )
+    probe = max(most * PROBE, smallest)
+
+    if asked < probe < most:
+        clamp = _clamp("kelly_fraction", limits.kelly_fraction, most, probe)
+        leg.clamps = (replace(clamp, reason=_doubt(totals, limits)),)
     elif asked > most:
         leg.clamps = (_clamp("order_pct", desk.order_pct(), asked, most),)
     return min(max(asked, probe), most)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from decimal import Decimal
 
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import SizedLeg
+from quorum.agents.state.goals import SizedLeg
 from quorum.ledger.money import exact, level_on_tick, moved_by_bps
 
 LIFETIME_BARS = 5

@@ -12,8 +12,8 @@ from __future__ import annotations
 from itertools import chain
 
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Reason
-from quorum.agents.state.voting import OpenQuestion
+from quorum.agents.state.consensus import OpenQuestion
+from quorum.agents.state.goals import Reason
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -24,7 +24,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 
 def vote_on(desk: Desk, holding: Holding) -> ConsensusReached | None:
     """Return the models' latest consensus on an instrument; None if there is none, or if it has expired."""
-    signal = holding.lead.signal
+    signal = holding.signal
     return signal.vote if desk.now < signal.vote_ends_at else None
 
 
@@ -55,6 +55,7 @@ def conviction(desk: Desk, holding: Holding, side: int) -> float:
 
 
 def _decides(desk: Desk) -> bool:
+    """Return whether entries need the support of a vote, and not merely the absence of a veto."""
     return desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
 
 
@@ -78,14 +79,16 @@ def allows_entry(desk: Desk, holding: Holding, side: int) -> bool:
     if not _decides(desk) or holding.goal.request or (holding.trade and holding.trade.rolled):
         return not vetoes(desk, holding, side)
     vote = vote_on(desk, holding)
-    return vote is not None and SIDES[vote.action] == side != holding.lead.signal.spent_side
+    return vote is not None and SIDES[vote.action] == side != holding.signal.spent_side
 
 
 def _waits(desk: Desk, holding: Holding) -> bool:
+    """Return whether an instrument's entry waits for a pending vote. A manual trade and a roll do not."""
     return desk.book.waits_for_votes and not (holding.goal.request or (holding.trade and holding.trade.rolled))
 
 
 def _stale_at(desk: Desk, lead: Holding) -> int:
+    """Return the last time at which risk still accepts an instrument's present price, with a second to spare."""
     return lead.clock.after(lead.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
 
 
@@ -109,16 +112,27 @@ def awaited_until(desk: Desk, holding: Holding) -> int:
     schedule = desk.voting.questions.schedules.get(holding.lead.instrument.calendar)
     if not (schedule and _waits(desk, holding)):
         return 0
-    state, lead, settings, now = desk.voting, holding.lead, desk.book.analysts, desk.now
+    lead = holding.lead
+    if lead.name not in schedule.awaited and not _has_open_question(desk, lead):
+        return 0
+
+    # The question was asked at its scheduled time, or on news since the last bar or interval began.
+    settings = desk.book.analysts
+    since_interval = desk.now % (settings.every_min * NS_PER_MIN)
+    since_bar = desk.now % (desk.bar_s * NS_PER_S)
+    asked_at = max(schedule.last_at, desk.now - min(since_interval, since_bar))
+    until = min(asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S, _stale_at(desk, lead))
+    return until if desk.now < until else 0
+
+
+def _has_open_question(desk: Desk, lead: Holding) -> bool:
+    """Return whether a question about an instrument is with the voters, the screening model or the document search."""
+    state = desk.voting
     searched = (each.draft for each in state.documents.open.values())
     questions = chain[OpenQuestion | QuestionAsked](
         state.consensus.open.values(), state.screen.asked.values(), searched
     )
-    if lead.name not in schedule.awaited and all(each.instrument != lead.name for each in questions):
-        return 0
-    asked_at = max(schedule.last_at, now - min(now % (settings.every_min * NS_PER_MIN), now % (desk.bar_s * NS_PER_S)))
-    until = min(asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S, _stale_at(desk, lead))
-    return until if now < until else 0
+    return any(each.instrument == lead.name for each in questions)
 
 
 def expected_weights(desk: Desk) -> dict[str, float]:
@@ -127,14 +141,22 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     An increase that is blocked by a halt or a rejection is left out. Otherwise every vote to keep the weights unchanged
     would request that increase again.
     """
-    equity, weights = abs(float(desk.equity())) or 1.0, {}
+    equity = abs(float(desk.equity())) or 1.0
+    weights = {}
     for name, holding in sorted(desk.holdings.items()):
-        goal, leg, held = holding.goal, holding.goal.now, holding.held(holding.goal.side)
+        goal = holding.goal
         is_held_up = desk.constrained(holding, "stop", "close") or (holding.wait and not holding.wait.for_exits_since)
-        if (later := desk.scheduled.get(name)) and not (later[-1].only_reduces or is_held_up):
+        later = desk.scheduled.get(name)
+        leg = None if is_held_up else goal.now
+
+        # A weight that has no approved quantity yet counts as stated. Otherwise its quantity counts at the last price.
+        if later and not (later[-1].only_reduces or is_held_up):
             weights[name] = later[-1].target.legs[0].size * later[-1].scale
-        elif leg and not (leg.is_firm or is_held_up):
+        elif leg and not leg.is_firm:
             weights[name] = goal.side * leg.size
-        elif quantity := max(min(held, goal.most), leg.quantity if leg and not is_held_up else ZERO):
-            weights[name] = goal.side * abs(float(quantity * desk.unit(holding, exact(holding.market.price)))) / equity
+        else:
+            staying = min(holding.held(goal.side), goal.most)
+            if quantity := max(staying, leg.quantity if leg else ZERO):
+                notional = abs(float(quantity * desk.unit(holding, exact(holding.market.price))))
+                weights[name] = goal.side * notional / equity
     return weights

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from quorum.agents.state.trading import Market
+from quorum.agents.state.ingestion import Market
 from quorum.market import periods
 from quorum.market.bars import LATE_BAR_S, Candle
 from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.zones import DAY_S
 
 FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 1, 2, 3, 4
@@ -89,3 +90,15 @@ def add_part(market: Market, part: Candle, source: int, calendar: Calendar | Non
     closed: list[Candle] = []
     market.forming = extend(market.forming, part, calendar, bar_s, closed)
     return [bar for bar in closed if bar.end > market.closed_until]
+
+
+def candles_in(history: HistoryGiven) -> list[Candle]:
+    """Return the bars of a warm-up history as candles. An open or a volume that it lacks is 0."""
+    length_s = history.interval_ns // NS_PER_S
+    candles = []
+    for bar in history.bars:
+        start = bar.opened_at // NS_PER_S
+        candles.append(
+            Candle(start, start + length_s, bar.open or 0.0, bar.high, bar.low, bar.close, bar.volume or 0.0)
+        )
+    return candles

@@ -11,7 +11,7 @@ from decimal import Decimal
 
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS
-from quorum.agents.state.trading import Market
+from quorum.agents.state.ingestion import Market
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import Candle
 from quorum.schemas.book.book import Book, FeatureSettings

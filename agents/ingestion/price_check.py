@@ -9,7 +9,7 @@ from __future__ import annotations
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.indicators import ANCHOR_BARS, swings
-from quorum.agents.state.texts import DoubtedMove
+from quorum.agents.state.ingestion import DoubtedMove
 from quorum.agents.text.price_claims import price_claim
 from quorum.schemas.base import NS_PER_MIN, Event
 

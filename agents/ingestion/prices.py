@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import numpy as np
+
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES, add_part, date_of
 from quorum.agents.ingestion.indicators import count_bar
 from quorum.agents.policy.rejections import MAX_LAG_NS
+from quorum.agents.state.ingestion import Market
 from quorum.market.bars import Candle
-from quorum.market.frame import BAR, QUOTE, TRADE, Row
+from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
+from quorum.series.define import Bar
 
 
 def record_row(desk: Desk, holding: Holding, row: Row) -> Sequence[Candle]:
@@ -54,6 +58,47 @@ def record_row(desk: Desk, holding: Holding, row: Row) -> Sequence[Candle]:
         market.closed_at = min(occurred_at, bar.end * NS_PER_S)
         count_bar(desk, market, bar)
     return closed
+
+
+def record_regular_bar(desk: Desk, market: Market, row: Row, bar: Bar, start: int, closed_at: int) -> None:
+    """Do what `record_row` does, in fewer steps, for a bar of the book's length that has arrived exactly at its end.
+
+    `start` is the bar's start in s, and `closed_at` is the time of its close in ns.
+    """
+    market.price_before = market.price
+    market.price = bar.close
+    market.row = row
+    market.priced_at = row[4]
+    market.seen_at = row[4]
+    market.closed_until = start + desk.bar_s
+    market.closed_at = closed_at
+    count_bar(desk, market, bar)
+
+
+def record_ticks(market: Market, frame: Frame, rows: Ints, prices: Floats) -> None:
+    """Do what `record_row` does for many ticks of one instrument, none of which closes a bar.
+
+    `rows` are their indices in the frame, and `prices` are the trades' prices and the quotes' mid prices.
+    """
+    market.price_before = prices.item(-2) if len(rows) > 1 else market.price
+    market.price = prices.item(-1)
+    market.row = frame.row(rows.item(-1))
+    _, _, _, market.priced_at, market.seen_at, _, _ = market.row
+    market.bar_delay = 0
+
+    is_quote = frame.kind[rows] == QUOTE
+    if is_quote.any():
+        market.quote = frame.row(rows[is_quote].item(-1))
+
+    # Quotes build a bar only while there are no trades.
+    bar = market.forming
+    in_bar = prices[~is_quote] if market.source == FROM_TRADES else prices
+    if bar and len(in_bar):
+        bar.high = max(bar.high, float(in_bar.max()))
+        bar.low = min(bar.low, float(in_bar.min()))
+        bar.close = in_bar.item(-1)
+        volumes = frame.values[rows[~is_quote], 1]
+        bar.volume = np.concatenate(([bar.volume], volumes)).cumsum().item(-1)  # in order, as `sum` would not
 
 
 def _note_spreads(desk: Desk, holding: Holding) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from math import fsum
 
 from quorum.agents.desk import Desk
-from quorum.agents.state.texts import Bookmark, ComparedText, SeenText, Tone
+from quorum.agents.state.ingestion import Bookmark, ComparedText, SeenText, Tone
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.gist import differ, gist_of
 from quorum.agents.text.similarity import similar

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import price_check, text_window
-from quorum.agents.state.texts import ComparedText, UnpricedText
+from quorum.agents.state.ingestion import ComparedText, UnpricedText
 from quorum.agents.text.disguise import cleaned, skeleton
 from quorum.agents.text.examination import Examined, examine
 from quorum.agents.text.gist import backs, covers, differ

@@ -11,8 +11,8 @@ from math import frexp, sqrt
 
 import numpy as np
 
+from quorum.agents.state.ingestion import Market
 from quorum.agents.state.memory import MEANING
-from quorum.agents.state.trading import Market
 from quorum.agents.text.meaning import embed
 from quorum.schemas.events.trades import Pattern
 

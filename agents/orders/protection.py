@@ -11,33 +11,44 @@ from quorum.agents.goals.following import follows_ticks, trails_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.orders.reconciliation import is_backing_off
 from quorum.agents.orders.requests import cancel, place_protection
-from quorum.agents.state.trading import Order, Trigger
+from quorum.agents.state.goals import Trade, Trigger
+from quorum.agents.state.orders import Order
 from quorum.ledger.money import ZERO
 from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole, role_name
 
 
 def reconcile_protection(desk: Desk, holding: Holding) -> None:
-    """Place stops and take-profits for every entry that is held or may still fill, and cancel those no
-    longer needed.
-    """
-    orders, trade = holding.orders, holding.trade
-    resting: dict[tuple[str, OrderRole], list[Order]] = {}
+    """Give each entry that is held or may still fill its stop and take-profit, and cancel those that are left over."""
+    orders = holding.orders
+    resting: dict[tuple[str, OrderRole], list[Order]] = {}  # by the entry that they protect, and their role
     for order in orders.protective.values():
         if not order.is_canceling:
             resting.setdefault((order.protects, order.terms.role), []).append(order)
+
     forget_closed_lots(desk, holding)
     for entry, lot in list(orders.lots.items()):
-        if lot.held and trade:
-            stop, profit = tightest(lot.side, trade.stop, trade.stops.get(entry)), trade.take_profit
-            lot.stop, lot.take_profit = Trigger(stop) if stop else None, Trigger(profit) if profit else None
-            atr = trade.managed.atr if trade.managed else ZERO
-            lot.trails = trails_of(desk, holding, trade.trail_pct, atr) if follows_ticks(desk) else ()
+        if lot.held and holding.trade:
+            _follow_trade(desk, holding, holding.trade, entry)
         if lot.stop or lot.take_profit or resting:
             _keep_at(desk, holding, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
             _keep_at(desk, holding, entry, "take_profit", lot.take_profit, resting.pop((entry, "take_profit"), []))
-    for idle in resting.values():
-        for order in idle:
+
+    # What no lot has claimed protects nothing.
+    for left_over in resting.values():
+        for order in left_over:
             cancel(desk, holding, order, "position closed")
+
+
+def _follow_trade(desk: Desk, holding: Holding, trade: Trade, entry: str) -> None:
+    """Give a lot that is held the levels of the whole position. An add keeps a nearer stop of its own."""
+    lot = holding.orders.lots[entry]
+    stop = tightest(lot.side, trade.stop, trade.stops.get(entry))
+    lot.stop = Trigger(stop) if stop else None
+    lot.take_profit = Trigger(trade.take_profit) if trade.take_profit else None
+    lot.trails = ()
+    if follows_ticks(desk):
+        atr = trade.managed.atr if trade.managed else ZERO
+        lot.trails = trails_of(desk, holding, trade.trail_pct, atr)
 
 
 def forget_closed_lots(desk: Desk, holding: Holding) -> None:
@@ -47,8 +58,7 @@ def forget_closed_lots(desk: Desk, holding: Holding) -> None:
         if not lot.held and entry not in orders.working:
             del orders.lots[entry]
     if not (orders.lots or holding.position.quantity):
-        desk.active.pop(holding.name, None)
-        holding.units = 0.0  # the loss breakers update only those of active instruments
+        desk.deactivate(holding)
         orders.backoffs.pop("move", None)
 
 
@@ -56,21 +66,32 @@ def _keep_at(
     desk: Desk, holding: Holding, entry: str, role: OrderRole, level: Trigger | None, resting: list[Order]
 ) -> None:
     """Bring a lot's stop or take-profit to a level, one move at a time. `resting` are its orders, oldest first."""
+    # The orders that the newest one replaces stay until the venue has accepted it.
     newest = resting.pop() if resting else None
     if newest and not newest.is_accepted:
         return
     for order in resting:
         if not order.has_filled:
             cancel(desk, holding, order, f"the {role_name(role)} has moved")
-    trade, lot = holding.trade, holding.orders.lots[entry]
-    if newest and newest.level == level and (role != "stop" or newest.trails == lot.trails):
-        return
-    if newest and (newest.has_filled or (trade and trade.ended_by)):
-        return
-    if newest and level is None:
-        cancel(desk, holding, newest, REMOVED)
-    elif level and not is_backing_off(desk, holding, "move" if newest else role):
-        kind: ExitKind = "rule_stop" if role == "stop" else "rule_take_profit"
-        if role == "stop" and trade and level.price == trade.widest_stop:
-            kind = trade.widest_kind
-        place_protection(desk, holding, entry, role, level, kind if lot.held else None, newest.id if newest else "")
+
+    # An order stays if it is where it belongs, or if the position is already being closed.
+    trade = holding.trade
+    lot = holding.orders.lots[entry]
+    if newest:
+        is_in_place = newest.level == level and (role != "stop" or newest.trails == lot.trails)
+        if is_in_place or newest.has_filled or (trade and trade.ended_by):
+            return
+
+    if level is None:
+        if newest:
+            cancel(desk, holding, newest, REMOVED)
+    elif not is_backing_off(desk, holding, "move" if newest else role):
+        kind = _kind_of(trade, role, level) if lot.held else None
+        place_protection(desk, holding, entry, role, level, kind, replaces=newest.id if newest else "")
+
+
+def _kind_of(trade: Trade | None, role: OrderRole, level: Trigger) -> ExitKind:
+    """Return what has set a level of an open position: the strategy, or for a stop perhaps one of the book's exits."""
+    if role != "stop":
+        return "rule_take_profit"
+    return trade.widest_kind if trade and level.price == trade.widest_stop else "rule_stop"

@@ -12,9 +12,10 @@ from decimal import Decimal
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.levels import protection_of
+from quorum.agents.intents import Missing
 from quorum.agents.orders.requests import cancel
 from quorum.agents.policy.rejections import DAY_IS_ENDING, VETOED
-from quorum.agents.state.trading import Missing, Order, Refused, Terms
+from quorum.agents.state.orders import Order, Refused, Terms
 from quorum.ledger.money import ZERO
 
 NOT_WANTED = "the strategy no longer wants it"
@@ -30,36 +31,44 @@ def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
     return True
 
 
-def leave_auctions(desk: Desk, holding: Holding) -> None:
+def _leave_auctions(desk: Desk, holding: Holding) -> None:
     """Cancel the orders that wait for an auction if the trade must now happen sooner, as after the kill switch."""
     for order in holding.orders.working.values():
-        if order.held_until > desk.now and order.held_until > auctions.place_from(desk, holding):
-            cancel(desk, holding, order, CANNOT_WAIT)
+        if order.held_until > desk.now:
+            place_from, _ = auctions.when_to_place(desk, holding)
+            if place_from < order.held_until:
+                cancel(desk, holding, order, CANNOT_WAIT)
 
 
 # Exits
 
 
 def wanted_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
-    """Return the exit orders that should be open: a market order for any unwanted quantity, and the partial limit
-    exits.
-    """
-    goal, trade, position = holding.goal, holding.trade, holding.position.quantity
+    """Return the exit orders that should be open with their quantities: one at the market, and the scale-outs."""
+    position = holding.position.quantity
     if not position:
         return {}
-    side, held = 1 if position > ZERO else -1, abs(position)
-    stays = goal.side == side and not (trade and trade.ended_by) and not desk.constrained(holding, "close")
-    left = min(held, goal.most) if stays else ZERO
-    surplus = held - left
-    if (
-        trade and trade.ended_by not in (None, "target") and goal.side != -side
-    ):  # a reversal counts only on its own exit
+    side = 1 if position > ZERO else -1
+    held = abs(position)
+    goal = holding.goal
+    ended_by = holding.trade.ended_by if holding.trade else None
+
+    # Whatever the goal does not keep is closed at the market.
+    stays = goal.side == side and not ended_by and not desk.constrained(holding, "close")
+    kept = min(held, goal.most) if stays else ZERO
+    surplus = held - kept
+
+    # A stop that has begun to fill closes its own part. A reversal does not rely on that, and sends its own exit.
+    if ended_by not in (None, "target") and goal.side != -side:
         surplus -= _being_stopped(holding)
     wanted = {Terms("exit", -side): surplus} if surplus > ZERO else {}
+
+    # Each scale-out sells down to the quantity that is to remain at its price.
     for leg in goal.trims:
-        if left > leg.quantity:
+        if kept > leg.quantity:
             terms = Terms("exit", -side, leg.limit)
-            wanted[terms], left = wanted.get(terms, ZERO) + left - leg.quantity, leg.quantity
+            wanted[terms] = wanted.get(terms, ZERO) + kept - leg.quantity
+            kept = leg.quantity
     return wanted
 
 
@@ -82,14 +91,21 @@ def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
     A partial exit waits until the cancels are confirmed. A full exit need not, because exits can only reduce a
     position.
     """
-    missing, position = wanted_exits(desk, holding), holding.position.quantity
-    if not (missing or holding.orders.working):
+    orders = holding.orders
+    missing = wanted_exits(desk, holding)
+    if not (missing or orders.working):
         return missing
+    if orders.working:
+        _leave_auctions(desk, holding)
+    position = holding.position.quantity
     if not position and DAY_IS_ENDING in holding.constraints and (holding.reach(1) or holding.reach(-1)):
         return _exits_ahead_of_fills(holding)
+
+    # A working exit stays if it is not larger than wanted. One that closes everything may be, as it can only reduce.
     at_market = Terms("exit", -1 if position > ZERO else 1)
-    closes_all, is_canceling = missing.get(at_market) == abs(position), False
-    for order in holding.orders.working.values():
+    closes_all = missing.get(at_market) == abs(position)
+    is_canceling = False
+    for order in orders.working.values():
         if order.terms.role != "exit":
             continue
         fits = order.open <= missing.get(order.terms, ZERO) or (closes_all and order.terms == at_market)
@@ -98,12 +114,13 @@ def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
         else:
             cancel(desk, holding, order, NOT_WANTED if position else "position closed")
             is_canceling = True
-    if (is_canceling and not closes_all) or (holding.orders.backoffs and is_backing_off(desk, holding, "exit")):
+
+    if (is_canceling and not closes_all) or (orders.backoffs and is_backing_off(desk, holding, "exit")):
         return {}
+
+    # Less than one lot is sent only as the last of a position.
     lot = holding.instrument.lot_size
-    return {
-        terms: quantity for terms, quantity in missing.items() if quantity >= lot or (closes_all and quantity > ZERO)
-    }
+    return {terms: left for terms, left in missing.items() if left >= lot or (closes_all and left > ZERO)}
 
 
 # Entries
@@ -115,38 +132,53 @@ def missing_entries(holding: Holding) -> tuple[list[Missing], list[Order]]:
     In a ladder, each order is for the difference from the step below. A step that is not yet approved is listed even if
     its quantity is zero, because sizing it again may change that.
     """
-    goal, trade = holding.goal, holding.trade
+    goal = holding.goal
+    is_ending = holding.trade is not None and holding.trade.ended_by is not None
     wanted: list[Missing] = []
-    reached: dict[int, Decimal] = {}
+    reached: dict[int, Decimal] = {}  # by side, the position once the entries listed so far have filled
     for leg in goal.entries:
-        side, held = leg.side, holding.held(leg.side)
+        side = leg.side
+        held = holding.held(side)
         below = reached.get(side, held)
-        is_reducing = held and (side != goal.side or held > goal.most or (trade and trade.ended_by))
+
+        # A position does not grow while it is being reduced. A ladder does not go on until a reversal has opened it.
+        is_reducing = held and (side != goal.side or held > goal.most or is_ending)
         is_behind_reversal = side in reached and holding.held(-side)
-        if not (is_reducing or is_behind_reversal) and (leg.quantity > below or not leg.is_firm):
-            stop, profit = protection_of(holding, leg)
-            terms = (
-                Terms("entry", side) if leg is goal.now else Terms("entry", side, leg.limit, leg.trigger, stop, profit)
-            )
-            reached[side] = max(leg.quantity, below)
-            wanted.append(Missing(leg, terms, reached[side] - below, stop, profit))
-    working = holding.orders.working.values()
-    return wanted, [x for x in working if x.terms.role == "entry" and not _serves(holding, x, wanted)]
+        is_reached = leg.is_firm and leg.quantity <= below
+        if is_reducing or is_behind_reversal or is_reached:
+            continue
+
+        stop, take_profit = protection_of(holding, leg)
+        if leg is goal.now:
+            terms = Terms("entry", side)
+        else:
+            terms = Terms("entry", side, leg.limit, leg.trigger, stop, take_profit)
+        reached[side] = max(leg.quantity, below)
+        wanted.append(Missing(holding, leg, terms, reached[side] - below, stop, take_profit))
+
+    # Each working entry takes its quantity from the list, or else is unwanted.
+    unwanted = []
+    for order in holding.orders.working.values():
+        if order.terms.role == "entry" and not _serves(holding, order, wanted):
+            unwanted.append(order)  # noqa: PERF401 - `_serves` changes `wanted`
+    return wanted, unwanted
 
 
 def _serves(holding: Holding, order: Order, wanted: list[Missing]) -> bool:
-    """Return whether an order serves one of the wanted entries, and take it from that.
-
-    What a market order leaves missing is entered once it has ended. An entry that has begun to fill goes on whatever
-    its levels are, because its stop then follows the position's.
-    """
-    for entry in () if order.is_canceling else wanted:
+    """Return whether a working order serves one of the wanted entries. If so, take its quantity from that entry."""
+    if order.is_canceling:
+        return False
+    for entry in wanted:
+        # An entry that has begun to fill goes on whatever its levels are, because its stop then follows the position's.
         goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
-        if (goes_on or entry.terms == order.terms) and _has_fitting_size(holding, order, entry):
-            entry.quantity -= order.open
-            if not entry.quantity or not (order.terms.limit or order.terms.trigger):
-                wanted.remove(entry)
-            return True
+        if not ((goes_on or entry.terms == order.terms) and _has_fitting_size(holding, order, entry)):
+            continue
+
+        # What a market order leaves missing is entered only once that order has ended.
+        entry.quantity -= order.open
+        if not entry.quantity or not (order.terms.limit or order.terms.trigger):
+            wanted.remove(entry)
+        return True
     return False
 
 
@@ -172,40 +204,53 @@ def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
 
     None are returned while a cancel is pending, or while the book waits to retry after a rejection by the venue.
     """
-    orders, (missing, unwanted) = holding.orders, missing_entries(holding)
+    orders = holding.orders
+    missing, unwanted = missing_entries(holding)
     if not (missing or orders.working):
         return missing
     for order in unwanted:
         cancel(desk, holding, order, desk.constrained(holding, "close") or NOT_WANTED)
-    barred = desk.constrained(holding, "stop", "close")
-    if orders.backoffs and is_backing_off(desk, holding, "stop"):
-        barred = "the venue refuses stops"
-    for order in orders.working.values():
-        if barred and order.terms.role == "entry":
-            cancel(desk, holding, order, barred)
-        elif order.terms.role == "entry" and votes.vetoes(desk, holding, order.terms.side):
-            cancel(desk, holding, order, VETOED)
-        if order.is_canceling:
-            missing = []
+    if orders.working or orders.backoffs:
+        _cancel_barred_entries(desk, holding)
+
+    # The old order and its successor must never both fill.
+    is_canceling = orders.working and any(order.is_canceling for order in orders.working.values())
     is_refused = orders.backoffs and any(is_backing_off(desk, holding, role) for role in ("entry", "exit", "stop"))
-    if is_refused or auctions.is_superseded(holding):
+    if is_canceling or is_refused or auctions.is_superseded(holding):
         return []
     return [entry for entry in missing if _has_vote(desk, holding, entry)] if desk.has_voters else missing
 
 
+def _cancel_barred_entries(desk: Desk, holding: Holding) -> None:
+    """Cancel the working entries that a restriction or the vote forbids, or that would be left without a stop."""
+    barred = desk.constrained(holding, "stop", "close")
+    if holding.orders.backoffs and is_backing_off(desk, holding, "stop"):
+        barred = "the venue refuses stops"
+    for order in holding.orders.working.values():
+        if order.terms.role != "entry":
+            continue
+        if barred:
+            cancel(desk, holding, order, barred)
+        elif desk.has_voters and votes.vetoes(desk, holding, order.terms.side):
+            cancel(desk, holding, order, VETOED)
+
+
 def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
     """Return whether the vote allows an entry now. If not, arrange to look again when that may have changed."""
-    if entry.leg is holding.goal.now and (asked_at := votes.question_before_open(desk, holding)):
-        desk.wake(asked_at, holding)  # not postponed, or a portfolio's entries in other markets would miss their open
-        return False
-    if entry.leg is holding.goal.now and (until := votes.awaited_until(desk, holding)):
-        desk.postponed[holding.name] = None
-        desk.wake(until, holding)
-        return False
+    # A market order would fill before a veto could cancel it, so it waits for a vote that is about to come.
+    if entry.leg is holding.goal.now:
+        if asked_at := votes.question_before_open(desk, holding):
+            desk.wake(asked_at, holding)  # not postponed, or a portfolio's entries elsewhere would miss their open
+            return False
+        if until := votes.awaited_until(desk, holding):
+            desk.postpone(holding)
+            desk.wake(until, holding)
+            return False
+
     if votes.allows_entry(desk, holding, entry.leg.side):
         return True
-    if desk.book.strategy.mode == "advisory":
-        desk.wake(holding.lead.signal.vote_ends_at, holding)
+    if desk.book.strategy.mode == "advisory":  # the veto ends when the vote expires
+        desk.wake(holding.signal.vote_ends_at, holding)
     return False
 
 
@@ -225,7 +270,7 @@ def is_at_rest(desk: Desk, holding: Holding) -> bool:
 
     has_levels = orders.protective or goal.levels or goal.adds or goal.trims
     is_restricted = holding.constraints or desk.breakers.constraints or holding.doubted_fills or holding.wait
-    is_special = goal.author != "strategy" or holding.instrument.expiry or len(holding.listings) > 1
+    is_special = goal.author != "strategy" or holding.instrument.expiry or holding.is_routed
     if has_levels or is_restricted or is_special:
         return False
 

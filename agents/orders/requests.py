@@ -5,64 +5,38 @@ from __future__ import annotations
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, following
 from quorum.agents.ingestion.indicators import measured_atr
-from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
+from quorum.agents.intents import Missing
+from quorum.agents.state.goals import Trigger
+from quorum.agents.state.orders import Lot, Order, Terms
 from quorum.ledger.money import distance_on_tick, level_on_tick
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
-from quorum.schemas.events.execution import Auction, CancelRequested, ExitKind, OrderRequested, OrderRole
+from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequested, OrderRole
 
 
-def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApproved) -> None:
-    """Emit the order request for an approved entry, and track it as an open order.
-
-    The requests for its stop and its take-profit are emitted first, so the executor never sees the entry without them.
-    """
-    limit = approval.limit_price or approval.collar_price
-    request = desk.emit(
-        OrderRequested,
-        holding.name,
-        approval.id,
-        instrument=holding.name,
-        side=approval.side,
-        order_type="stop" if approval.trigger_price else "limit" if limit else "market",
-        quantity=approval.quantity,
-        role="entry",
-        approval=approval.id,
-        limit_price=limit,
-        trigger_price=approval.trigger_price,
-        max_notional=approval.max_notional,
-        max_cost=approval.max_cost,
-        place_from=auctions.place_from(desk, holding),
-        auction=_auction(desk, holding),
-        on_news=_may_know_more(desk, holding),
-        place_by=approval.place_by,
-        expires_at=approval.expires_at,
-        post_only=desk.book.execution.style == "post_only"
-        and bool(approval.limit_price and not approval.trigger_price),
-    )
-    desk.events.pop()
+def place_entry(desk: Desk, entry: Missing, approval: TradeApproved) -> None:
+    """Emit the order request for an approved entry and for its stop and take-profit, and track them as open orders."""
+    holding = entry.holding
+    request = _request_entry(desk, holding, approval)
     holding.orders.working[request.id] = Order(
-        request.id,
-        entry.terms,
-        approval.quantity,
-        desk.seq,
-        desk.now,
+        id=request.id,
+        terms=entry.terms,
+        open=approval.quantity,
+        seq=desk.seq,
+        placed_at=desk.now,
         expires_at=approval.expires_at,
         market_price=float(entry.limit or holding.market.price),
         is_post_only=request.post_only,
         held_until=request.place_from if request.auction else 0,
     )
-    auctions.point_out_missed_close(desk, holding, request)
+    holding.orders.lots[request.id] = _lot_of(desk, entry, approval)
     desk.open_entries[request.id] = None
-    size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
-    lot = holding.orders.lots[request.id] = Lot(
-        entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit
-    )
-    if following.follows_ticks(desk):
-        levels = holding.goal.levels if entry.leg is holding.goal.now else entry.leg.levels
-        trail_pct = levels.trail_pct if levels else None
-        lot.trails = following.trails_of(desk, holding, trail_pct, measured_atr(desk, holding))
-    desk.active[holding.name] = None
+    desk.activate(holding)
+
+    # The stop and the take-profit go into the log before their entry, so the executor never sees it without them.
+    desk.events.pop()
+    if holding.goal.timing:
+        auctions.point_out_missed_close(desk, holding, request)
     if entry.stop:
         place_protection(desk, holding, request.id, "stop", entry.stop)
     if entry.take_profit:
@@ -70,8 +44,55 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
     desk.events.append(request)
 
 
+def _request_entry(desk: Desk, holding: Holding, approval: TradeApproved) -> OrderRequested:
+    """Emit the order that an approval allows. A price collar turns a market order into a limit order."""
+    limit = approval.limit_price or approval.collar_price
+    order_type = "limit" if limit else "market"
+    if approval.trigger_price:
+        order_type = "stop"
+    rests = bool(approval.limit_price and not approval.trigger_price)
+    place_from, auction = auctions.when_to_place(desk, holding)
+
+    return desk.emit(
+        OrderRequested,
+        holding.name,
+        approval.id,
+        instrument=holding.name,
+        side=approval.side,
+        order_type=order_type,
+        quantity=approval.quantity,
+        role="entry",
+        approval=approval.id,
+        limit_price=limit,
+        trigger_price=approval.trigger_price,
+        max_notional=approval.max_notional,
+        max_cost=approval.max_cost,
+        place_from=place_from,
+        auction=auction,
+        on_news=_may_know_more(desk, holding),
+        place_by=approval.place_by,
+        expires_at=approval.expires_at,
+        post_only=rests and desk.book.execution.style == "post_only",
+    )
+
+
+def _lot_of(desk: Desk, entry: Missing, approval: TradeApproved) -> Lot:
+    """Return the still empty part of the position that an approved entry will open."""
+    holding = entry.holding
+    size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
+    lot = Lot(entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
+
+    # A stop that follows ticks is moved by the venue, so it must know its distance from the start.
+    if following.follows_ticks(desk):
+        levels = holding.goal.levels if entry.leg is holding.goal.now else entry.leg.levels
+        trail_pct = levels.trail_pct if levels else None
+        lot.trails = following.trails_of(desk, holding, trail_pct, measured_atr(desk, holding))
+    return lot
+
+
 def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApproved) -> None:
     """Request an order that can only reduce the position."""
+    place_from, auction = auctions.when_to_place(desk, holding)
     request = desk.emit(
         OrderRequested,
         holding.name,
@@ -84,21 +105,23 @@ def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApprov
         approval=approval.id,
         limit_price=terms.limit,
         reduce_only=True,
-        place_from=auctions.place_from(desk, holding),
-        auction=_auction(desk, holding),
+        place_from=place_from,
+        auction=auction,
         on_news=_may_know_more(desk, holding),
         exit_kind=approval.exit_kind,
     )
+
     holding.orders.working[request.id] = Order(
-        request.id,
-        terms,
-        approval.quantity,
-        desk.seq,
-        desk.now,
+        id=request.id,
+        terms=terms,
+        open=approval.quantity,
+        seq=desk.seq,
+        placed_at=desk.now,
         market_price=holding.market.price,
-        held_until=request.place_from if request.auction else 0,
+        held_until=place_from if auction else 0,
     )
-    auctions.point_out_missed_close(desk, holding, request)
+    if holding.goal.timing:
+        auctions.point_out_missed_close(desk, holding, request)
 
 
 def place_protection(
@@ -113,12 +136,18 @@ def place_protection(
     """Emit the order request for a stop (`role` is `stop`) or a take-profit (`take_profit`) at `level`.
 
     `entry` is the id of the entry order that it protects, and `replaces` is the id of the order that it supersedes.
+    `kind` says which setting or rule has set the level; it is None for the level that was approved with the entry.
     """
-    lot, price, distance = holding.orders.lots[entry], level.price, None if level.percent else level.distance
+    lot = holding.orders.lots[entry]
+    price = level.price
+    distance = None if level.percent else level.distance
+
+    # The venue may have changed its tick size since the level was set. It is then rounded away from the market.
     tick = holding.instrument.at(desk.now).tick_size
-    if tick and (price or distance or tick) % tick:  # the tick has changed
+    if tick and (price or distance or tick) % tick:
         distance = distance_on_tick(distance, tick)
         price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
+
     request = desk.emit(
         OrderRequested,
         holding.name,
@@ -139,7 +168,14 @@ def place_protection(
         trails=lot.trails if role == "stop" else (),
     )
     holding.orders.protective[request.id] = Order(
-        request.id, Terms(role, -lot.side), lot.ordered, desk.seq, desk.now, entry, level, trails=request.trails
+        id=request.id,
+        terms=Terms(role, -lot.side),
+        open=lot.ordered,
+        seq=desk.seq,
+        placed_at=desk.now,
+        protects=entry,
+        level=level,
+        trails=request.trails,
     )
 
 
@@ -157,19 +193,23 @@ def cancel_entries(desk: Desk, holding: Holding, reason: str) -> None:
             cancel(desk, holding, order, reason)
 
 
-def _auction(desk: Desk, holding: Holding) -> Auction | None:
-    timing = auctions.timing_of(desk, holding)
-    return timing.auction if timing else None
-
-
 def _may_know_more(desk: Desk, holding: Holding) -> bool:
-    """Return whether an order may rest on something newer than the last price: news, a person, or another program."""
-    book, now = desk.book, desk.now
+    """Return whether an order may rest on something newer than the last price: news, a person, or another program.
+
+    A simulated venue does not fill such an order at a price from before that knowledge.
+    """
+    book = desk.book
     if holding.goal.request or book.strategy.rule == "external":
         return True
     if not desk.texts.tones:
         return False
-    if book.strategy.code and now - desk.texts.tones[-1].observed_at < min(NS_PER_MIN, now % (desk.bar_s * NS_PER_S)):
+
+    # The user's own strategy may have read a text that came within this bar and this minute.
+    text_age = desk.now - desk.texts.tones[-1].observed_at
+    bar_age = desk.now % (desk.bar_s * NS_PER_S)
+    if book.strategy.code and text_age < min(NS_PER_MIN, bar_age):
         return True
+
+    # The voters may have answered a question that news has set off.
     asked_at = desk.voting.questions.news_asked_at.get(holding.lead.name, 0)
-    return now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN
+    return desk.now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN

@@ -54,6 +54,8 @@ Reason = Literal[
 """Why risk rejects a trade."""
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
 DAY_IS_ENDING: Reason = "the trading day is ending"
+EXPIRING = "the contract is about to expire"
+NOT_CURRENT = "not the current contract"
 NO_MEMBER: Reason = "not in the universe"
 NOT_SHORTABLE = "its short is left out, since the instrument is not shortable"
 STOP_WAITS = "has no stop, because a stop beside `limit` or `trigger` begins with that order's fill"

@@ -12,27 +12,28 @@ from math import fsum
 
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.sizer import kept
-from quorum.agents.state.trading import Missing
+from quorum.agents.intents import Missing
 from quorum.ledger.money import ZERO, exact
 
 FULLY_INVESTED = 1.000001
 """Largest sum of weights that asks for no loan. Weights that are meant to add up to 1 seldom do so exactly."""
 
 
-def divide(desk: Desk, entries: list[tuple[Holding, Missing]]) -> None:
+def divide(desk: Desk, entries: list[Missing]) -> None:
     """Set each purchase's `max_cost`. Simultaneous purchases divide the cash in proportion to their notionals."""
-    purchases = [(holding, entry) for holding, entry in entries if entry.terms.side > 0 and _is_paid(desk, holding)]
+    purchases = [entry for entry in entries if entry.terms.side > 0 and _is_paid(desk, entry.holding)]
     if not purchases or is_loan_wanted(desk):
         return
 
+    # Short sales at the market bring cash at the same time.
     cash = expected_cash(desk)
-    for holding, entry in entries:
+    for entry in entries:
         if entry.terms.side < 0 and not (entry.terms.limit or entry.terms.trigger):
-            cash -= _expected_cost(desk, holding, -entry.quantity, entry.leg.price)
+            cash -= _expected_cost(desk, entry.holding, -entry.quantity, entry.leg.price)
 
-    notionals = [entry.quantity * desk.unit(holding, entry.leg.price) for holding, entry in purchases]
+    notionals = [entry.quantity * desk.unit(entry.holding, entry.leg.price) for entry in purchases]
     total = sum(notionals, ZERO)
-    for (_, entry), notional in zip(purchases, notionals, strict=True):
+    for entry, notional in zip(purchases, notionals, strict=True):
         entry.max_cost = max(cash, ZERO) * notional / total if total > ZERO else ZERO
 
 
@@ -51,7 +52,7 @@ def _wanted_share(desk: Desk, holding: Holding) -> float:
     goal = holding.goal
     sizes = [leg.size for leg in goal.entries if leg.side > 0]
     if goal.side > 0 and goal.now is None:
-        sizes.append(kept(holding, 1)[0])
+        sizes.append(kept(holding, 1).size)
     size = max(sizes, default=0.0)
     return size if goal.unit == "weight" else size * desk.order_pct() / 100
 

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
-from typing import cast
+from typing import NamedTuple, cast
 
 from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.levels import price_of
+from quorum.agents.intents import Missing
 from quorum.agents.policy.rejections import Denial, Reason
-from quorum.agents.state.trading import Missing, Terms
+from quorum.agents.state.orders import Terms
 from quorum.ledger import margin
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
 from quorum.ledger.rates import MAX_RATE_AGE_NS
@@ -24,9 +25,17 @@ from quorum.schemas.events.decisions import Checked
 
 Reading = tuple[bool, object, object]
 """Whether a check has passed, its limit, and what it has measured. A check with nothing to log returns None."""
-Check = tuple[Reason, str, Callable[[Desk, Holding, Missing], Reading | None]]
-"""The reason of its rejections, the name of its limit, and its measure."""
 FAILED: Reading = False, "", ""
+
+
+class Check(NamedTuple):
+    """A pass-or-fail check on an entry."""
+
+    reason: Reason
+    """The reason that its rejections give."""
+    limit: str
+    """The name of its limit. If that is a setting, an empty value turns the check off."""
+    measure: Callable[[Desk, Holding, Missing], Reading | None]
 
 
 def halted(desk: Desk, holding: Holding) -> Denial | None:
@@ -39,27 +48,31 @@ def halted(desk: Desk, holding: Holding) -> Denial | None:
 
 
 def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, passed: list[Checked]) -> Denial | None:
-    """Run pre-trade checks in order, and return a denial for the first that fails.
-
-    Those that pass are added to `passed`.
-    """
-    for reason, limit, measure in table:
-        if reading := measure(desk, holding, entry):
-            is_passed, limit_value, value = reading
-            if not is_passed:
-                return Denial(reason, limit, str(limit_value), str(value))
-            passed.append(Checked(limit=limit, limit_value=str(limit_value), value=str(value)))
+    """Run pre-trade checks in order, and return a denial for the first that fails. Add the others to `passed`."""
+    for check in table:
+        reading = check.measure(desk, holding, entry)
+        if reading is None:
+            continue
+        is_passed, limit_value, value = reading
+        if not is_passed:
+            return Denial(check.reason, check.limit, str(limit_value), str(value))
+        passed.append(Checked(limit=check.limit, limit_value=str(limit_value), value=str(value)))
     return None
 
 
 def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tuple[Checked, ...]:
     """Return the check that rejected an entry (`denial`), followed by all other pre-trade checks that it would fail."""
-    own, counts = desk.derived(checks_of)
-    is_priced = holding.market.price > 0.0 and entry.leg.price > ZERO
-    others = filter(None, (apply([row], desk, holding, entry, []) for row in own + counts if is_priced))
+    denials = [denial]
+    if holding.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
+        for check in desk.derived(single_checks) + desk.derived(count_checks):
+            other = apply([check], desk, holding, entry, [])
+            if other and other not in denials:
+                denials.append(other)
+
+    # A denial for too small a size has already listed the limits that are full.
     return denial.checks + tuple(
         Checked(limit=each.limit, limit_value=each.limit_value, value=each.value, reason=each.reason)
-        for each in dict.fromkeys((denial, *others))
+        for each in denials
         if not each.checks
     )
 
@@ -80,9 +93,11 @@ def _short_sale(_: Desk, holding: Holding, entry: Missing) -> Reading | None:
 
 
 def _hours(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
-    if not holding.entry_hours or holding.entry_hours.closes_at(desk.now):
+    hours = holding.entry_hours
+    if not hours or hours.closes_at(desk.now):
         return None
-    return False, "", f"opens in {-((desk.now - holding.entry_hours.next_open(desk.now)) // NS_PER_MIN)} min"
+    minutes = -((desk.now - hours.next_open(desk.now)) // NS_PER_MIN)  # rounded up
+    return False, "", f"opens in {minutes} min"
 
 
 def _tick(desk: Desk, holding: Holding, _: Missing) -> Reading:
@@ -91,18 +106,21 @@ def _tick(desk: Desk, holding: Holding, _: Missing) -> Reading:
 
 
 def _price_age(desk: Desk, holding: Holding, _: Missing) -> Reading:
-    """Measure the age of the last price in seconds of trading time.
+    """Check that the last price is recent enough, in seconds of trading time."""
+    market = holding.market
+    clock = holding.clock
+    most_s = desk.limits.max_price_age_s
 
-    The limit allows for the wait between bars, but not for a bar that arrives late. That one gets `LATE_BAR_S`, and
-    whatever the book has added to the recommended limit for the sake of a delayed feed.
-    """
-    market, clock, most = holding.market, holding.clock, desk.limits.max_price_age_s
+    # The limit allows for the wait between bars, but not for a bar that arrives late. That one gets `LATE_BAR_S`, and
+    # whatever the book has added to the recommended limit for the sake of a delayed feed.
     if market.bar_delay:
-        late_s = LATE_BAR_S + max(0, most - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
+        added_s = max(0, most_s - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
+        late_s = LATE_BAR_S + added_s
         if clock.age(market.priced_at, market.priced_at + market.bar_delay) > late_s * NS_PER_S:
-            most = min(most, late_s)
-    age_s = -(-clock.age(market.priced_at, desk.now) // NS_PER_S)
-    return age_s <= most, most, age_s
+            most_s = min(most_s, late_s)
+
+    age_s = -(-clock.age(market.priced_at, desk.now) // NS_PER_S)  # rounded up
+    return age_s <= most_s, most_s, age_s
 
 
 def _exchange_rate(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
@@ -121,21 +139,32 @@ def _from_mid(desk: Desk, holding: Holding, entry: Missing) -> Reading:
     return _collar(desk, holding, entry, _mid(desk, holding), desk.exact["collar_mid_bps"])
 
 
-def _collar(desk: Desk, holding: Holding, entry: Missing, reference: Decimal, most: Decimal) -> Reading:
-    """Measure in basis points. The order's price is its limit, else the quote that it would hit, else the last."""
+def _collar(desk: Desk, holding: Holding, entry: Missing, reference: Decimal, most_bps: Decimal) -> Reading:
+    """Check that an order's price is within `most_bps` basis points of a reference price."""
     if not reference:
-        return False, figure(most), "no fresh quote"
-    terms, quote = entry.terms, _fresh_quote(desk, holding)
-    reference = _when_traded(terms, reference) if terms.limit else reference
-    price = terms.limit or entry.limit or (quote[terms.side > 0] if quote else exact(holding.market.price))
+        return False, figure(most_bps), "no fresh quote"
+    terms = entry.terms
+    if terms.limit:
+        reference = _when_traded(terms, reference)
+
+    # The order's price is its limit, else the quote that it would hit, else the last price.
+    market_price = exact(holding.market.price)
+    if quote := _fresh_quote(desk, holding):
+        bid, ask = quote
+        market_price = ask if terms.side > 0 else bid
+    price = terms.limit or entry.limit or market_price
+
     bps = abs(price - reference) * 10_000 / reference
-    return bps <= most, figure(most), figure(bps)
+    return bps <= most_bps, figure(most_bps), figure(bps)
 
 
 def _fresh_quote(desk: Desk, holding: Holding) -> list[Decimal]:
-    """Return the bid and the ask, or nothing."""
-    row, most = holding.market.quote, desk.limits.max_price_age_s * NS_PER_S
-    return [*map(exact, row[5][:2])] if row and holding.clock.age(row[3], desk.now) <= most else []
+    """Return the last bid and ask, or an empty list if there are none or they are too old."""
+    if holding.market.quote is None:
+        return []
+    _, _, _, quoted_at, _, (bid, ask, *_), _ = holding.market.quote
+    is_fresh = holding.clock.age(quoted_at, desk.now) <= desk.limits.max_price_age_s * NS_PER_S
+    return [exact(bid), exact(ask)] if is_fresh else []
 
 
 def _mid(desk: Desk, holding: Holding) -> Decimal:
@@ -144,7 +173,9 @@ def _mid(desk: Desk, holding: Holding) -> Decimal:
 
 def _when_traded(terms: Terms, reference: Decimal) -> Decimal:
     """Return a collar's reference as it will be when an entry trades. For a stop entry, that is its trigger."""
-    return (max if terms.side > 0 else min)(reference, terms.trigger or reference)
+    if not terms.trigger:
+        return reference
+    return max(reference, terms.trigger) if terms.side > 0 else min(reference, terms.trigger)
 
 
 def collar_price(desk: Desk, holding: Holding, terms: Terms) -> Decimal | None:
@@ -157,34 +188,46 @@ def collar_price(desk: Desk, holding: Holding, terms: Terms) -> Decimal | None:
     account = desk.book.accounts.get(venue_of(holding.name))
     if account and account.kind == "metatrader":  # it refuses a limit that would trade at once
         return None
+
+    # Of two collars the narrower one counts, rounded to a tick inside it.
     collars = (exact(holding.market.price), limits.collar_last_bps), (_mid(desk, holding), limits.collar_mid_bps)
     edges = [moved_by_bps(_when_traded(terms, reference), side * bps) for reference, bps in collars if bps]
-    return level_on_tick(min(edges) if side > 0 else max(edges), holding.instrument.at(desk.now).tick_size, -side)
+    nearest = min(edges) if side > 0 else max(edges)
+    return level_on_tick(nearest, holding.instrument.at(desk.now).tick_size, -side)
 
 
 def _stop(_: Desk, __: Holding, entry: Missing) -> Reading | None:
-    stop, price = entry.stop and entry.stop.price, entry.limit or entry.leg.price
+    """Refuse an entry whose price is already at or beyond its stop."""
+    stop = entry.stop and entry.stop.price
+    price = entry.limit or entry.leg.price
     return (False, stop, price) if stop and entry.leg.side * (price - stop) <= ZERO else None
 
 
 def _stop_distance(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+    """Refuse a long entry whose stop would lie at or below zero."""
     distance, leg = entry.stop and entry.stop.distance, entry.leg
     return (False, figure(leg.price), figure(distance)) if distance and leg.side > 0 and distance >= leg.price else None
 
 
 def _take_profit(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+    """Refuse an entry whose price is already beyond its take-profit."""
     profit, leg = entry.take_profit and entry.take_profit.price, entry.leg
     return (False, profit, leg.price) if profit and leg.side * (profit - leg.price) < ZERO else None
 
 
 def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
-    if holding.trade and holding.trade.rolled:  # it has passed this in the contract before
+    """Check an entry against `min_reward_to_risk`. A roll has passed that in the contract before."""
+    if holding.trade and holding.trade.rolled:
         return None
-    side, price = entry.leg.side, entry.leg.price
-    stop, profit = price_of(entry.stop, price, -side), price_of(entry.take_profit, price, side)
-    is_passed, least, ratio = reward_to_risk(desk, holding, price, stop, profit)
-    if stop and profit and (own := entry.leg.levels) and (own.stop, own.take_profit) == (float(stop), float(profit)):
-        is_passed = Decimal(str(ratio)) >= desk.exact["min_reward_to_risk"]  # as logged, since neither was rounded
+    leg = entry.leg
+    stop = price_of(entry.stop, leg.price, -leg.side)
+    profit = price_of(entry.take_profit, leg.price, leg.side)
+    is_passed, least, ratio = reward_to_risk(desk, holding, leg.price, stop, profit)
+
+    # Levels that are exactly the strategy's own were not rounded, so they get no allowance for rounding.
+    stated = leg.levels
+    if stop and profit and stated and (stated.stop, stated.take_profit) == (float(stop), float(profit)):
+        is_passed = Decimal(str(ratio)) >= desk.exact["min_reward_to_risk"]
     return is_passed, least, ratio
 
 
@@ -226,34 +269,41 @@ def _open_orders(desk: Desk, _: Holding, __: Missing) -> Reading:
 
 
 CHECKS: tuple[Check, ...] = (
-    ("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
-    ("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
-    ("restricted", "restricted", _restricted),
-    ("not shortable", "", _short_sale),
-    ("the venue is closed", "hours", _hours),
-    ("stale price", "max_price_age_s", _price_age),
-    ("price below one tick", "tick_size", _tick),
-    ("no exchange rate", "", _exchange_rate),
-    ("outside the price collar", "collar_last_bps", _from_last),
-    ("outside the price collar", "collar_mid_bps", _from_mid),
-    ("the price has passed the stop", "stop_price", _stop),
-    ("the stop is too wide", "stop_distance", _stop_distance),
-    ("the price has passed the take-profit", "take_profit_price", _take_profit),
-    ("too little reward for the risk", "min_reward_to_risk", _reward),
-    ("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
+    Check("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
+    Check("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
+    Check("restricted", "restricted", _restricted),
+    Check("not shortable", "", _short_sale),
+    Check("the venue is closed", "hours", _hours),
+    Check("stale price", "max_price_age_s", _price_age),
+    Check("price below one tick", "tick_size", _tick),
+    Check("no exchange rate", "", _exchange_rate),
+    Check("outside the price collar", "collar_last_bps", _from_last),
+    Check("outside the price collar", "collar_mid_bps", _from_mid),
+    Check("the price has passed the stop", "stop_price", _stop),
+    Check("the stop is too wide", "stop_distance", _stop_distance),
+    Check("the price has passed the take-profit", "take_profit_price", _take_profit),
+    Check("too little reward for the risk", "min_reward_to_risk", _reward),
+    Check("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
 )
 """The checks of one entry on its own, in order. An entry that fails one asks for no room."""
 COUNTS: tuple[Check, ...] = (
-    ("too many orders", "max_orders_per_day", _orders_today),
-    ("too many open orders", "max_open_orders", _open_orders),
+    Check("too many orders", "max_orders_per_day", _orders_today),
+    Check("too many open orders", "max_open_orders", _open_orders),
 )
 """The checks that count entries. They are applied last, as each is approved."""
 
 
-def checks_of(desk: Desk) -> tuple[list[Check], list[Check]]:
-    """Return the enabled pre-trade checks in two lists: those of a single entry, and the limits on order counts."""
+def single_checks(desk: Desk) -> list[Check]:
+    """Return the rows of `CHECKS` that the book's settings turn on."""
+    return _turned_on(desk, CHECKS)
+
+
+def count_checks(desk: Desk) -> list[Check]:
+    """Return the rows of `COUNTS` that the book's settings turn on."""
+    return _turned_on(desk, COUNTS)
+
+
+def _turned_on(desk: Desk, table: tuple[Check, ...]) -> list[Check]:
+    """Leave out the checks whose setting is empty. A check without a setting is always on."""
     settings = asdict(desk.book.breakers) | asdict(desk.limits)
-    checks, counts = (
-        [row for row in table if settings.get(row[1], True) not in (None, (), {})] for table in (CHECKS, COUNTS)
-    )
-    return checks, counts
+    return [check for check in table if settings.get(check.limit, True) not in (None, (), {})]

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 from decimal import ROUND_UP, Decimal
-from math import inf
 
 from msgspec.structs import asdict, replace
 
+from quorum.agents.breakers.timetable import flat_span
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import auctions, styles, votes
 from quorum.agents.goals.progress import drop_leg
+from quorum.agents.intents import Missing
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
 from quorum.agents.policy.sizing import before_close, fill_timeout_s
 from quorum.agents.risk.checks import collar_price, failures
+from quorum.agents.state.goals import Reason, Trigger
+from quorum.agents.state.orders import Terms
+from quorum.agents.state.risk import Wait
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import Missing, Reason, Terms, Trigger, Wait
-from quorum.agents.timetable import flat_span
 from quorum.ledger.money import COST_STEP, FINEST_TICK, exact, plain
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
@@ -28,32 +30,42 @@ _NO_LEVEL = Trigger()
 
 
 def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[Reason, ExitKind | None]:
-    """Return what has caused an exit, and its kind. A vote that did not cause it is left out."""
-    goal = holding.goal
+    """Return what has caused an exit, and its kind. The kind is None for a plain close."""
     trade = holding.trade
-    ended_by, managed = (trade.ended_by, trade.managed) if trade else (None, None)
-    is_partial = goal.side == -terms.side and goal.most and not ended_by
-    if constraint := desk.constrained(holding, "close") or (ended_by == "long only" and "not shortable"):
-        return Reason(f"the position must be closed: {constraint}"), None
+    ended_by = trade.ended_by if trade else None
+    restriction = desk.constrained(holding, "close")
+    if restriction or ended_by == "long only":
+        return Reason(f"the position must be closed: {restriction or 'not shortable'}"), None
     if terms.limit:
-        return goal.reason, "limit_exit"
-    if managed and managed.exit_kind and ended_by == "exit":
-        return Reason(managed.reason), managed.exit_kind
+        return holding.goal.reason, "limit_exit"
+    if ended_by in (None, "target"):
+        return _why_unwanted(holding, -terms.side)
+
+    if trade and trade.managed and trade.managed.exit_kind and ended_by == "exit":
+        return Reason(trade.managed.reason), trade.managed.exit_kind
     if ended_by == "time limit":
         return Reason("its time is up"), "time_exit"
-    if ended_by not in (None, "target"):
-        return Reason("the rest of its position was stopped or closed"), "early_exit"
-    kind: ExitKind = "rebalance" if goal.unit == "weight" else "scale_out"
+    return Reason("the rest of its position was stopped or closed"), "early_exit"
+
+
+def _why_unwanted(holding: Holding, side: int) -> tuple[Reason, ExitKind | None]:
+    """Return why the strategy, the vote or an operator wants less of a position on this side, and the kind of exit."""
+    goal = holding.goal
+    trade = holding.trade
+    is_partial = goal.side == side and goal.most and not (trade and trade.ended_by)
 
     # The goal may have changed again since the position was left.
     reason = goal.reason
     if trade and trade.left_for and not (is_partial or goal.request):
         reason = trade.left_for
-    elif not goal.side and holding.ending.side == -terms.side and holding.ending.at >= reason.given_at:
+    elif not goal.side and holding.ending.side == side and holding.ending.at >= reason.given_at:
         reason = Reason("its entry has filled after the signal ended")
     if not reason.text:
         reason = Reason("a smaller position is wanted" if is_partial else "no target wants the position")
-    return reason, kind if is_partial else None
+
+    if not is_partial:
+        return reason, None
+    return reason, "rebalance" if goal.unit == "weight" else "scale_out"
 
 
 def _why_entry(desk: Desk, holding: Holding) -> str:
@@ -78,13 +90,19 @@ def _dated(holding: Holding, reason: Reason) -> str:
 
 
 def _vote_id(desk: Desk, holding: Holding) -> str:
-    vote, stated = votes.vote_on(desk, holding), holding.signal.stated
-    return "" if holding.goal.request else vote.id if vote else stated.vote if stated else ""
+    """Return the id of the vote behind an entry, on its instrument or on all weights; empty if there is none."""
+    if holding.goal.request:
+        return ""
+    if vote := votes.vote_on(desk, holding):
+        return vote.id
+    return holding.signal.stated.vote if holding.signal.stated else ""
 
 
 def propose_exit(desk: Desk, holding: Holding, terms: Terms, *, needs_confirmation: bool = False) -> TradeProposed:
     """Emit and return the `TradeProposed` for an order that reduces or closes a position, with the reason for it."""
-    goal, name, (reason, kind) = holding.goal, holding.name, _why_exit(desk, holding, terms)
+    goal = holding.goal
+    name = holding.name
+    reason, kind = _why_exit(desk, holding, terms)
     is_forced = desk.constrained(holding, "close")
     return desk.emit(
         TradeProposed,
@@ -124,8 +142,11 @@ def approve_exit(desk: Desk, holding: Holding, terms: Terms, quantity: Decimal) 
 
 
 def _weight(holding: Holding) -> float | None:
+    """Return the signed portfolio weight that an instrument's goal asks for, or None if the goal is not a weight."""
     goal = holding.goal
-    return None if goal.unit != "weight" else goal.now.side * goal.now.size if goal.now else 0.0
+    if goal.unit != "weight":
+        return None
+    return goal.now.side * goal.now.size if goal.now else 0.0
 
 
 def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation: bool = False) -> str:
@@ -137,7 +158,7 @@ def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation:
         return entry.proposal
     goal, trade, terms, name = holding.goal, holding.trade, entry.terms, holding.name
     reason = _why_entry(desk, holding)
-    vote = votes.backing(desk, holding, terms.side)
+    vote = votes.backing(desk, holding, terms.side) if holding.signal.vote else None
     adds = holding.reach(terms.side)
     if trade and trade.rolled and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
@@ -177,29 +198,20 @@ def approve_entry(
 ) -> TradeApproved:
     """Log the approval of an entry of this quantity.
 
-    `max_notional` caps the position's value at the fill price, in the book's currency. The order stays open for as long
-    as it is wanted. Only a market order that a price collar or `execution.style` has turned into a limit order
-    expires, to be retried at a newer price.
+    `max_notional` caps the position's value at the fill price, in the book's currency. `clamps` are the cuts that led
+    to the quantity, and `checks` are the limits that it has passed.
     """
-    proposal, terms, now = propose(desk, holding, entry), entry.terms, desk.now
-    stop, profit = entry.stop or _NO_LEVEL, entry.take_profit or _NO_LEVEL
-    collar, closes_at, expires_at = collar_price(desk, holding, terms), flat_span(desk, holding)[0], NEVER
-    sent_at = auctions.place_from(desk, holding) or now
-    if holding.entry_hours:
-        closes_at = min(closes_at, holding.entry_hours.closes_at(now))
-    if collar and not (terms.limit or terms.trigger):
-        expires_at = holding.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
-    if max_notional.is_infinite() and (account := desk.book.accounts.get(venue_of(holding.name))):
-        max_notional = account.max_position_notional  # executors derive the highest price of a purchase from it
-    if entry.limit:  # the venue ends it, so that it does not outlast a desk that has crashed
-        expires_at = holding.clock.after(now, styles.lifetime_s(desk) * NS_PER_S)
-    expires_at = before_close(min(expires_at, holding.goal.lapses_at), closes_at)
-    if holding.index in desk.rates.foreign:  # the venue bounds the fill in its own currency
-        max_notional /= desk.rate(holding)
+    proposal = propose(desk, holding, entry)
+    _count_order(desk)
+
+    terms = entry.terms
+    stop = entry.stop or _NO_LEVEL
+    profit = entry.take_profit or _NO_LEVEL
+    collar = collar_price(desk, holding, terms)
+    place_from, _ = auctions.when_to_place(desk, holding)
+    sent_at = place_from or desk.now
     max_cost = None if entry.max_cost is None else _in_quote_currency(desk, holding, entry.max_cost)
-    if now >= desk.approvals.day_end:
-        desk.approvals.day_end, desk.approvals.count = desk.day_end(), 0
-    desk.approvals.count += 1
+
     approval = desk.emit(
         TradeApproved,
         holding.name,
@@ -225,14 +237,56 @@ def approve_entry(
         trigger_price=terms.trigger,
         collar_price=collar,
         adds_to=plain(holding.reach(terms.side)) or None,
-        max_notional=plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None,
+        max_notional=_bound_at_venue(desk, holding, max_notional),
         max_cost=max_cost,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
-        expires_at=expires_at if expires_at < LATEST_NS else 0,
+        expires_at=_expiry(desk, entry, sent_at, has_collar=bool(collar)),
     )
     if desk.keeps_trades:
         trades.note_approval(desk, holding, approval)
     return approval
+
+
+def _count_order(desk: Desk) -> None:
+    """Count an approved entry towards the limit on orders per day."""
+    counts = desk.approvals
+    if desk.now >= counts.day_end:
+        counts.day_end = desk.day_end()
+        counts.count = 0
+    counts.count += 1
+
+
+def _expiry(desk: Desk, entry: Missing, sent_at: int, *, has_collar: bool) -> int:
+    """Return when the venue must end an entry's order, in ns; 0 if it stays open for as long as it is wanted."""
+    holding = entry.holding
+
+    # A market order that has become a limit order expires, to be retried at a newer price. The venue ends it, so that
+    # it does not outlast a desk that has crashed.
+    expires_at = NEVER
+    if entry.limit:
+        expires_at = holding.clock.after(desk.now, styles.lifetime_s(desk) * NS_PER_S)
+    elif has_collar and not (entry.terms.limit or entry.terms.trigger):
+        expires_at = holding.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
+
+    # No entry may fill once the book must be flat for the night, or outside its trading hours.
+    closes_at, _ = flat_span(desk, holding)
+    if holding.entry_hours:
+        closes_at = min(closes_at, holding.entry_hours.closes_at(desk.now))
+    expires_at = before_close(min(expires_at, holding.goal.lapses_at), closes_at)
+    return expires_at if expires_at < LATEST_NS else 0
+
+
+def _bound_at_venue(desk: Desk, holding: Holding, max_notional: Decimal) -> Decimal | None:
+    """Convert the cap on a position's value to the instrument's own currency. Return None if nothing caps it."""
+    if max_notional.is_infinite():
+        # Real executors derive the highest price of a purchase from it, so they get the account's own cap.
+        account = desk.book.accounts.get(venue_of(holding.name))
+        if account is None:
+            return None
+        max_notional = account.max_position_notional
+    if holding.index in desk.rates.foreign:
+        max_notional /= desk.rate(holding)
+    return plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None
 
 
 def _in_quote_currency(desk: Desk, holding: Holding, cash: Decimal) -> Decimal:
@@ -241,36 +295,55 @@ def _in_quote_currency(desk: Desk, holding: Holding, cash: Decimal) -> Decimal:
 
 
 def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier: Wait | None) -> None:
-    """Hold back an entry, and arrange for it to be judged again once its reason may have passed.
+    """Hold back an entry, and arrange for it to be checked again once its reason may have passed.
 
-    A rejection that only repeats the `earlier` one is logged once an hour, or once a bar if bars are longer.
+    `earlier` is why the instrument was held back at the decision before, if it was.
     """
-    goal, side, when = holding.goal, entry.terms.side, proposed_again(denial.reason)
-    logs_from = earlier.reasons.get(denial.reason, 0) if earlier and earlier.cause == goal.cause else 0
+    goal = holding.goal
+    side = entry.terms.side
+    when = proposed_again(denial.reason)
     is_final = goal.request and when is not When.EXIT  # a manual trade is tried once
+
+    # A rejection that only repeats the earlier one is logged once an hour, or once a bar if bars are longer.
+    logs_from = 0
+    if earlier and earlier.cause == goal.cause:
+        logs_from = earlier.reasons.get(denial.reason, 0)
     if holding.market.bars >= logs_from or entry.proposal or is_final:
         logs_from = holding.market.bars + retry_bars(desk.bar_s)
         log_rejected_entry(desk, holding, entry, denial)
         holding.permits.confirmations = [x for x in holding.permits.confirmations if x.proposal != entry.proposal]
-    opens = entry.leg is next((leg for leg in goal.entries if leg.side == side), None) and not holding.reach(side)
-    if is_final or (when is When.NEW_SIGNAL and opens):
-        drop_leg(
-            desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "take_profit_price") else "refused"
-        )
+
+    # Some reasons end a new position's signal for good.
+    first_leg = next((leg for leg in goal.entries if leg.side == side), None)
+    opens_position = entry.leg is first_leg and not holding.reach(side)
+    if is_final or (when is When.NEW_SIGNAL and opens_position):
+        has_passed_level = denial.limit in ("stop_price", "take_profit_price")
+        drop_leg(desk, holding, entry.leg, "passed" if has_passed_level else "refused")
         return
-    wait = holding.wait = holding.wait or Wait(goal.cause)
-    wait.reasons[denial.reason] = logs_from
+
+    holding.wait = holding.wait or Wait(goal.cause)
+    holding.wait.reasons[denial.reason] = logs_from
     if when is When.EXIT:
-        wait.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
+        holding.wait.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
+    _plan_retry(desk, holding, denial, holding.wait)
+
+
+def _plan_retry(desk: Desk, holding: Holding, denial: Denial, wait: Wait) -> None:
+    """Ask for a decision at the first time, price or bar at which the reason for a denial may have passed."""
+    when = proposed_again(denial.reason)
+    if when is When.EXIT:
         desk.wake(patience_ends(desk, holding, wait.for_exits_since), holding)
     elif denial.reason == "stale price":
-        holding.quiet_from = inf
+        holding.watch_next_price()
     elif denial.limit == "hours" and holding.entry_hours:
         desk.wake(holding.entry_hours.next_open(desk.now), holding)
+    elif when is When.LATER:
+        holding.watch_close(wait.reasons[denial.reason])
     elif when is not When.EVENT:
-        holding.wake_bar = min(holding.wake_bar, logs_from if when is When.LATER else holding.market.bars + 1)
+        holding.watch_next_close()
+
     if when in (When.EXIT, When.LATER):
-        desk.waiting[holding.name] = None
+        desk.wait_for_headroom(holding)
 
 
 def log_rejected_entry(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> None:
@@ -299,5 +372,6 @@ def patience_ends(desk: Desk, holding: Holding, since: int) -> int:
 
 
 def awaits_exits(desk: Desk) -> bool:
-    """Return whether any entry is waiting for other positions to close, to free capacity under the risk limits."""
-    return any(wait.for_exits_since for name in desk.waiting if (wait := desk.holdings[name].wait))
+    """Return whether any entry is waiting for other positions to close, to free headroom under the risk limits."""
+    waits = (desk.holdings[name].wait for name in desk.waiting)
+    return any(wait.for_exits_since for wait in waits if wait)

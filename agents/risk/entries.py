@@ -9,18 +9,17 @@ from msgspec import Struct
 
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import styles
-from quorum.agents.goals.following import watch_next_close
 from quorum.agents.goals.progress import settle_for
-from quorum.agents.goals.sizer import is_too_small, size_entries
+from quorum.agents.goals.sizer import is_too_small
+from quorum.agents.intents import Missing
 from quorum.agents.memory import recall
-from quorum.agents.orders.reconciliation import reconcile_entries
 from quorum.agents.policy.rejections import WAITING_FOR_EXITS, Denial
 from quorum.agents.risk import cash, checks, decisions, permits
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of
-from quorum.agents.risk.room import Asks, Cut, Room
-from quorum.agents.state.trading import Missing, Wait
+from quorum.agents.risk.room import Asks, Bound, Cut, Room
+from quorum.agents.state.risk import Wait
 from quorum.ledger.money import UNLIMITED, ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
-from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved
+from quorum.schemas.events.decisions import Checked, Clamp, Route, TradeApproved
 from quorum.schemas.events.weights import IncreasesProposed
 
 _NUDGE = Decimal("1.0000000000000000000000001")
@@ -29,90 +28,120 @@ MANY_LOTS = 10
 """Size of a position from which less than one lot is a matter of rounding."""
 
 
-class Request(Struct, gc=False):
-    """An entry that has passed its pass-or-fail checks, and must now be fitted under the limits on size."""
+class Screening(Struct, gc=False):
+    """What risk has found out about an instrument's entries before they are sized."""
 
-    holding: Holding
-    entry: Missing
+    denial: Denial | None
+    """Why none of them may be placed, if that is so."""
+    side: int
+    """That of the first entry. `passed` and `routes` apply only to the entries on this side."""
     passed: list[Checked]
-    earlier: Wait | None
-    """Why its instrument was held back at the decision before."""
+    routes: tuple[Route, ...]
+    held_back: Wait | None
+    """Why the instrument was held back at the decision before."""
 
 
-def judge(desk: Desk, missing: dict[Holding, list[Missing]]) -> Iterator[tuple[Holding, Missing, TradeApproved]]:
-    """Run the risk checks on the wanted entries, and yield those approved. Place each before taking the next.
-
-    If they do not all fit under the limits, they wait for pending exits, and are then cut in proportion.
-    """
-    room = Room(desk, max(desk.equity(), ZERO))
-    missing = {holding: entries for holding, entries in missing.items() if entries}
-    if next(iter(missing)).goal.unit == "weight":
-        quantities = {x.name: plain(first.quantity * first.terms.side) for x, (first, *_) in missing.items()}
-        desk.emit(IncreasesProposed, desk.book.name, desk.cause, quantities=quantities)
-    requests = [request for holding, entries in missing.items() for request in _check(room, holding, entries)]
-    shares = _share(room, requests) if len(desk.listed) > 1 else {}
-    reductions = {limit: room.oldest_reduction(limit) for limit in shares}
-    cash.divide(desk, [(request.holding, request.entry) for request in requests])
-    asked = set()
-    for request in requests:
-        holding, entry = request.holding, request.entry
-        if (holding, entry.leg.side) in asked:  # the legs above an open question are sized on top of its answer
-            continue
-        cut = _wait_or_cut(room, request, shares, reductions)
-        permitted = permits.obtain(desk, holding, entry, cut) if isinstance(cut, Cut) else cut
-        if isinstance(permitted, Cut):
-            yield holding, entry, _approve(room, request, permitted, shares)
-            room.changed(holding)
-        elif permitted:
-            decisions.reject(desk, holding, entry, permitted, request.earlier)
-        else:
-            asked.add((holding, entry.leg.side))
+def log_increases(desk: Desk, intents: dict[Holding, list[Missing]]) -> None:
+    """Log the increases of a rebalance together, before any of them is checked. A rule's entries have no such event."""
+    if next(iter(intents)).goal.unit != "weight":
+        return
+    firsts = (own[0] for own in intents.values())
+    quantities = {first.holding.name: plain(first.quantity * first.terms.side) for first in firsts}
+    desk.emit(IncreasesProposed, desk.book.name, desk.cause, quantities=quantities)
 
 
-def try_out(desk: Desk, holding: Holding, entry: Missing) -> Cut | Denial:
-    """Do a dry run of the risk checks and limits on one entry.
+def screen(desk: Desk, holding: Holding, first: Missing) -> Screening:
+    """Run the checks that need no size on an instrument's first entry: restrictions, and the book's past trades."""
+    screening = Screening(checks.halted(desk, holding), first.leg.side, [], first.routes, holding.wait)
+    holding.wait = None
 
-    Return its allowed size or a denial, and change nothing.
-    """
-    denial = checks.halted(desk, holding) or checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, [])
-    return denial or _cut(Room(desk, max(desk.equity(), ZERO)), Request(holding, entry, [], None), {})
+    # Past trades go before a halt, or a signal would get a second chance behind a reason that passes with time.
+    if desk.keeps_trades and _is_new_signal(holding, first):
+        screening.denial = recall.judge(desk, holding, first.leg.side, screening.passed) or screening.denial
+    return screening
 
 
-def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Request]:
-    """Size an instrument's entries at the present prices, and yield those that pass the checks."""
-    desk, earlier, holding.wait = room.desk, holding.wait, None
-    denial, routes, recalled = checks.halted(desk, holding), entries[0].routes, list[Checked]()
-    first_side = entries[0].leg.side
-    if desk.keeps_trades and _is_new_signal(holding, entries[0]):
-        # First, or a signal would get a second chance behind a reason that passes with time.
-        denial = recall.judge(desk, holding, first_side, recalled) or denial
-    if not denial and (not holding.goal.sized_at or holding.goal.sized_at < desk.priced_seq):
-        denial = size_entries(desk, holding, room.equity)
-        entries = reconcile_entries(desk, holding)
+def check(desk: Desk, holding: Holding, entries: list[Missing], screening: Screening) -> list[Missing]:
+    """Run the pass-or-fail checks on an instrument's sized entries. Reject those that fail, and return the others."""
     if holding.permits.confirmations:
         entries = permits.not_awaiting_person(holding, entries)
-    if denial and entries:
-        decisions.reject(desk, holding, entries[0], denial, earlier)
-        return
+    if screening.denial and entries:
+        decisions.reject(desk, holding, entries[0], screening.denial, screening.held_back)
+        return []
+
+    passed = []
     refused_sides = []
     for entry in entries:
-        side, entry.routes = entry.terms.side, routes if entry.terms.side == first_side else ()
-        passed = [*recalled] if side == first_side else []
-        if side in refused_sides:
+        side = entry.terms.side
+        if side in refused_sides:  # it was sized on top of a leg that is refused
             continue
-        is_second_signal = side != first_side and desk.keeps_trades and _is_new_signal(holding, entry)
-        denial = recall.judge(desk, holding, side, passed) if is_second_signal else None
-        entry.limit = styles.limit_price(desk, holding, entry.leg)
+        denial = _prepare(desk, entry, screening)
+
         if is_too_small(holding, entry.quantity, entry.leg.price) and holding.reach(side):
             _leave_out(desk, holding, entry)
-        elif holding.market.closed_until < entry.leg.waits_for_bar:
-            watch_next_close(holding)
+            continue
+        if holding.market.closed_until < entry.leg.waits_for_bar:  # its limit order is priced again with the next bar
+            holding.watch_next_close()
             refused_sides.append(side)
-        elif denial := denial or checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, passed):
-            decisions.reject(desk, holding, entry, denial, earlier)
-            refused_sides.append(side)  # the legs above it were sized on top of it
+            continue
+
+        denial = denial or checks.apply(desk.derived(checks.single_checks), desk, holding, entry, entry.passed)
+        if denial:
+            decisions.reject(desk, holding, entry, denial, entry.held_back)
+            refused_sides.append(side)
         else:
-            yield Request(holding, entry, passed, earlier)
+            passed.append(entry)
+    return passed
+
+
+def _prepare(desk: Desk, entry: Missing, screening: Screening) -> Denial | None:
+    """Give an entry its limit price and the results of the screening. Return a denial if past trades are against it."""
+    holding = entry.holding
+    entry.limit = styles.limit_price(desk, holding, entry.leg)
+    entry.held_back = screening.held_back
+    if entry.terms.side == screening.side:
+        entry.routes = screening.routes
+        entry.passed = list(screening.passed)
+        return None
+
+    # A stop entry on the other side is a signal of its own.
+    if desk.keeps_trades and _is_new_signal(holding, entry):
+        return recall.judge(desk, holding, entry.terms.side, entry.passed)
+    return None
+
+
+def approve(desk: Desk, entries: list[Missing], equity: Decimal) -> Iterator[tuple[Missing, TradeApproved]]:
+    """Fit checked entries under the limits, and yield those that are approved. Place each before taking the next.
+
+    If they do not all fit, they wait for pending exits, and are then cut in proportion.
+    """
+    room = Room(desk, equity)
+    shares = _share(room, entries) if len(desk.listed) > 1 else {}
+    reductions = {limit: room.oldest_reduction(limit) for limit in shares}
+    cash.divide(desk, entries)
+
+    asked = set()
+    for entry in entries:
+        holding = entry.holding
+        if (holding, entry.leg.side) in asked:  # the legs above an open question are sized on top of its answer
+            continue
+        size = _wait_or_cut(room, entry, shares, reductions)
+        answer = permits.obtain(desk, holding, entry, size) if isinstance(size, Cut) else size
+
+        if answer is None:  # a person or the user's risk file has been asked
+            asked.add((holding, entry.leg.side))
+        elif isinstance(answer, Denial):
+            decisions.reject(desk, holding, entry, answer, entry.held_back)
+        else:
+            yield entry, _approve(room, entry, answer, shares)
+            room.changed(holding)
+
+
+def dry_run(desk: Desk, entry: Missing) -> Cut | Denial:
+    """Return the size that the checks and limits would allow one entry, or a denial. Nothing is logged or approved."""
+    holding = entry.holding
+    denial = checks.halted(desk, holding) or checks.apply(desk.derived(checks.single_checks), desk, holding, entry, [])
+    return denial or _cut(Room(desk, max(desk.equity(), ZERO)), entry, {})
 
 
 def _leave_out(desk: Desk, holding: Holding, entry: Missing) -> None:
@@ -135,116 +164,171 @@ def _is_new_signal(holding: Holding, entry: Missing) -> bool:
     return not (goes_on or holding.goal.request)
 
 
-def _exposure(desk: Desk, request: Request) -> Exposure:
-    """Return the exposure that an entry adds to, valued at its price if that lies above the market."""
-    terms = request.entry.terms
-    above = terms.trigger if terms.side > 0 else None if terms.trigger else terms.limit
-    return exposure_of(desk, request.holding, above or ZERO)
+def _exposure(desk: Desk, entry: Missing) -> Exposure:
+    """Return the exposure that an entry adds to, valued at its own price if that lies above the market."""
+    terms = entry.terms
+    if terms.trigger:
+        price_above = terms.trigger if terms.side > 0 else None
+    else:
+        price_above = terms.limit if terms.side < 0 else None
+    return exposure_of(desk, entry.holding, price_above or ZERO)
 
 
-def _share(room: Room, requests: list[Request]) -> dict[Limit, Asks]:
-    """Share the room. No entry asks for more than the limits on its own instrument allow."""
+def _share(room: Room, entries: list[Missing]) -> dict[Limit, Asks]:
+    """Divide the headroom among simultaneous entries. Return each limit that cannot fit them all, with their shares."""
     asks: Asks = {}
     exposures: dict[str, Exposure] = {}
-    for request in requests:
-        name, side = key = request.holding.name, request.entry.terms.side
-        exposure = exposures[name] = _exposure(room.desk, request)
-        asked, notional = asks.get(key, ZERO), request.entry.quantity * exposure.unit
+    for entry in entries:
+        name = entry.holding.name
+        side = entry.terms.side
+        exposure = _exposure(room.desk, entry)
+        exposures[name] = exposure
+
+        # No entry asks for more than the limits on its own instrument allow, or it would take the others' share.
+        asked = asks.get((name, side), ZERO)
+        notional = entry.quantity * exposure.unit
         for limit in room.limits:
             if not limit.is_shared:
                 used = ZERO if limit.is_passing else limit.keeps(exposure, side) + asked
                 notional = min(notional, limit.most(room.equity) - used)
-        asks[key] = asked + max(notional, ZERO)
+        asks[name, side] = asked + max(notional, ZERO)
     return room.shares(asks, exposures)
 
 
 def _wait_or_cut(
-    room: Room, request: Request, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
+    room: Room, entry: Missing, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
 ) -> Cut | Denial:
-    """Cut an entry, unless it lacks room that another instrument is about to free.
+    """Return the size that the limits allow an entry, unless it should wait for headroom that is about to be freed.
 
-    It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
-    A weight that waits no longer takes what there is, and the rest later.
+    `reductions` has, for each limit in `shares`, the times and instruments of the oldest orders that will free it.
     """
-    desk, holding, may_get_more = room.desk, request.holding, False
-    since = (request.earlier and request.earlier.for_exits_since) or desk.now
+    desk = room.desk
+    holding = entry.holding
+    waits_since = (entry.held_back and entry.held_back.for_exits_since) or desk.now
+
+    # It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
+    may_get_more = False
     for limit, granted in shares.items():
         placed = [at for at, name in reductions[limit] if name != holding.name]
-        if placed and (holding.name, request.entry.terms.side) in granted:
+        if placed and (holding.name, entry.terms.side) in granted:
             may_get_more = True
-            if min(placed) <= since and desk.now < decisions.patience_ends(desk, holding, since):
+            if min(placed) <= waits_since and desk.now < decisions.patience_ends(desk, holding, waits_since):
                 return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
-    cut = _cut(room, request, shares)
+
+    # A weight that waits no longer takes what there is, and the rest later.
+    cut = _cut(room, entry, shares)
     if may_get_more and isinstance(cut, Cut) and holding.goal.unit == "weight":
         cut.is_final = False
     return cut
 
 
-def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denial:
-    """Return what the limits and its share of the room leave of an entry, unless that is too small to trade."""
-    desk, holding, entry, passed = room.desk, request.holding, request.entry, request.passed
-    if denial := checks.apply(desk.derived(checks.checks_of)[1], desk, holding, entry, passed):
+def _cut(room: Room, entry: Missing, shares: dict[Limit, Asks]) -> Cut | Denial:
+    """Return what the limits and its share of the headroom leave of an entry, unless that is too small to trade."""
+    desk = room.desk
+    holding = entry.holding
+    side = entry.terms.side
+    if denial := checks.apply(desk.derived(checks.count_checks), desk, holding, entry, entry.passed):
         return denial
-    side, exposure, instrument = entry.terms.side, _exposure(desk, request), holding.instrument
-    price = (
-        entry.terms.limit
-        or entry.limit
-        or checks.collar_price(desk, holding, entry.terms)
-        or entry.terms.trigger
-        or exposure.price
-    )
-    bounds, key = list(room.bounds(exposure, side)), (holding.name, side)
-    notional, clamps, tightest = entry.quantity * exposure.unit, list(entry.leg.clamps), None
-    for limit, most, _, _ in bounds:
-        allowed = most
-        if limit in shares:  # if all shares were too small to trade, nobody would get any of the room
-            allowed = min(most, max(shares[limit][key], _smallest(holding, price) * exposure.unit))
+
+    exposure = _exposure(desk, entry)
+    price = _order_price(desk, entry) or exposure.price
+    bounds = list(room.bounds(exposure, side))
+
+    # Each limit in turn cuts the notional, and each cut is logged.
+    notional = entry.quantity * exposure.unit
+    clamps = list(entry.leg.clamps)
+    tightest = None
+    for bound in bounds:
+        limit = bound.limit
+        allowed = bound.left
+        if limit in shares:  # if all shares were too small to trade, nobody would get any of the headroom
+            share = max(shares[limit][holding.name, side], _smallest(holding, price) * exposure.unit)
+            allowed = min(allowed, share)
         if notional > allowed * _NUDGE:
-            before, notional, tightest = notional, max(allowed, ZERO), limit
+            after = max(allowed, ZERO)
             clamps.append(
-                Clamp(limit=limit.name, value=plain(limit.value), before=to_cent(before), after=to_cent(notional))
+                Clamp(limit=limit.name, value=plain(limit.value), before=to_cent(notional), after=to_cent(after))
             )
-    quantity = floor_to_step(notional * _NUDGE / exposure.unit, instrument.lot_size)
+            notional = after
+            tightest = limit
+
+    quantity = floor_to_step(notional * _NUDGE / exposure.unit, holding.instrument.lot_size)
     if is_too_small(holding, quantity, price):
-        if not room.equity:
-            return Denial("no equity is left")
-        smallest = "min_notional" if quantity else "lot_size"
-        name, value = (tightest.name, tightest.value) if tightest else (smallest, getattr(instrument, smallest))
-        least = (_smallest(holding, price) or instrument.lot_size) * exposure.unit
-        full = (_too_full(limit, used + rate * least, room) for limit, most, used, rate in bounds if most < least)
-        failed = tuple(full) if desk.limits.log_checks else ()
-        return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), failed)
+        least = (_smallest(holding, price) or holding.instrument.lot_size) * exposure.unit
+        full = tuple(_too_full(room, bound, least) for bound in bounds if bound.left < least and desk.limits.log_checks)
+        return _too_small(room, holding, tightest, quantity, notional, full)
 
-    # A higher price at the fill may use this entry's share of a limit's spare room, but not that of the others.
-    at_fill = UNLIMITED
-    for limit, most, _, _ in bounds:
-        if limit.bounds_fill:
-            own = notional * room.stretch[limit] if limit in room.stretch else most
-            at_fill = min(at_fill, exposure.on(side) + min(most, own))
-
+    # A limit that frees up by itself does not settle the size of a weight or a roll. The rest is entered later.
     goes_on = holding.goal.unit == "weight" or (holding.trade and holding.trade.rolled)
     is_final = not (tightest and tightest.is_passing and goes_on)
-    return Cut(quantity, exposure.unit, price, at_fill, clamps, bounds, is_final)
+    max_notional = _max_notional(room, bounds, exposure.on(side), notional)
+    return Cut(quantity, exposure.unit, price, max_notional, clamps, bounds, is_final)
 
 
-def _too_full(limit: Limit, total: Decimal, room: Room) -> Checked:
+def _order_price(desk: Desk, entry: Missing) -> Decimal | None:
+    """Return the price at which the venue values an entry's order, or None if that is the last price."""
+    terms = entry.terms
+    return terms.limit or entry.limit or checks.collar_price(desk, entry.holding, terms) or terms.trigger
+
+
+def _max_notional(room: Room, bounds: list[Bound], held: Decimal, notional: Decimal) -> Decimal:
+    """Return the most that a position worth `held` may be worth at the fill of an entry of this notional.
+
+    A higher price at the fill may use this entry's share of a limit's spare headroom, but not that of the others.
+    """
+    most = UNLIMITED
+    for bound in bounds:
+        if bound.limit.bounds_fill:
+            own = notional * room.stretch[bound.limit] if bound.limit in room.stretch else bound.left
+            most = min(most, held + min(bound.left, own))
+    return most
+
+
+def _too_small(
+    room: Room,
+    holding: Holding,
+    tightest: Limit | None,
+    quantity: Decimal,
+    notional: Decimal,
+    full: tuple[Checked, ...],
+) -> Denial:
+    """Return the denial of an entry that is below the venue's minimum, in the name of the limit that made it so."""
+    if not room.equity:
+        return Denial("no equity is left")
+    if tightest:
+        name = tightest.name
+        value = tightest.value
+    else:
+        name = "min_notional" if quantity else "lot_size"
+        value = getattr(holding.instrument, name)
+    return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), full)
+
+
+def _measured(room: Room, bound: Bound, notional: Decimal) -> str:
+    """Return what a limit would measure after an entry of this notional, as text; empty if it shows no value."""
+    measured = bound.limit.shown(bound.used + bound.rate * notional, room.equity)
+    return "" if measured is None else figure(measured)
+
+
+def _too_full(room: Room, bound: Bound, least: Decimal) -> Checked:
     """Return a limit that even the smallest order would break, with what it would then measure."""
-    value = "" if (measured := limit.shown(total, room.equity)) is None else figure(measured)
-    return Checked(limit=limit.name, limit_value=limit.text, value=value, reason="too small")
+    value = _measured(room, bound, least)
+    return Checked(limit=bound.limit.name, limit_value=bound.limit.text, value=value, reason="too small")
 
 
-def _approve(room: Room, request: Request, cut: Cut, shares: dict[Limit, Asks]) -> TradeApproved:
-    holding, entry, passed, notional = request.holding, request.entry, request.passed, cut.quantity * cut.unit
-    for limit, _, used, rate in cut.bounds:
-        measured = limit.shown(used + rate * notional, room.equity)
-        passed.append(
-            Checked(limit=limit.name, limit_value=limit.text, value="" if measured is None else figure(measured))
-        )
+def _approve(room: Room, entry: Missing, cut: Cut, shares: dict[Limit, Asks]) -> TradeApproved:
+    """Log an entry's approval at this size, take it from its shares of the headroom, and tell its goal."""
+    holding = entry.holding
+    notional = cut.quantity * cut.unit
+    for bound in cut.bounds:
+        limit = bound.limit
+        entry.passed.append(Checked(limit=limit.name, limit_value=limit.text, value=_measured(room, bound, notional)))
         if limit in shares:
             shares[limit][holding.name, entry.leg.side] -= notional
+
     if cut.is_final:
         settle_for(holding, entry.leg, entry.leg.quantity - entry.quantity + cut.quantity)
-    return decisions.approve_entry(room.desk, holding, entry, cut.quantity, cut.max_notional, cut.clamps, passed)
+    return decisions.approve_entry(room.desk, holding, entry, cut.quantity, cut.max_notional, cut.clamps, entry.passed)
 
 
 def _smallest(holding: Holding, price: Decimal) -> Decimal:

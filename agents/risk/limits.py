@@ -30,6 +30,11 @@ class Exposure(Struct, gc=False):
     """The quantity if every entry on that side fills. `short` is that of the other side."""
     short: Decimal
 
+    @property
+    def larger_side(self) -> int:
+        """1 if the largest long position exceeds the largest short one, and otherwise -1."""
+        return 1 if self.long > self.short else -1
+
     def on(self, side: int) -> Decimal:
         """Return the long (`side` 1) or short (-1) notional, including open entry orders, in the book's currency."""
         return (self.long if side > 0 else self.short) * self.unit
@@ -40,12 +45,20 @@ def exposure_of(desk: Desk, holding: Holding, highest: Decimal = ZERO) -> Exposu
 
     `highest` is a proposed entry's price.
     """
-    price, position = exact(holding.market.price), holding.position.quantity
-    long, short = (position, ZERO) if position > ZERO else (ZERO, -position)
+    position = holding.position.quantity
+    long = max(ZERO, position)
+    short = ZERO if position > ZERO else -position
     for order in holding.orders.working.values():
-        if (terms := order.terms).role == "entry":
-            long, short = (long + order.open, short) if terms.side > 0 else (long, short + order.open)
-            highest = max(highest, terms.trigger or terms.limit or ZERO)
+        terms = order.terms
+        if terms.role != "entry":
+            continue
+        if terms.side > 0:
+            long += order.open
+        else:
+            short += order.open
+        highest = max(highest, terms.trigger or terms.limit or ZERO)
+
+    price = exact(holding.market.price)
     return Exposure(holding, price, desk.unit(holding, max(highest, abs(price))), long, short)
 
 
@@ -75,7 +88,7 @@ class Limit:
 
     def uses(self, exposure: Exposure) -> Decimal:
         """Return how much of this risk limit an instrument's position and open entries use."""
-        return self.keeps(exposure, 1 if exposure.long > exposure.short else -1)
+        return self.keeps(exposure, exposure.larger_side)
 
     def keeps(self, exposure: Exposure, side: int) -> Decimal:
         """Return how much of this risk limit an instrument already uses in a new entry's direction.
@@ -171,19 +184,29 @@ class Cash(Limit):
         return _initial(exposure.holding) + self.desk.fee(exposure.holding, side)
 
     def uses(self, exposure: Exposure) -> Decimal:
-        holding, side = exposure.holding, 1 if exposure.long > exposure.short else -1
+        holding = exposure.holding
+        side = exposure.larger_side
+
+        # The margin of a cross position follows its value. Any other position ties up a share of its cost, and its
+        # unrealized gain, which is part of equity but cannot be spent.
         value = self.desk.value(holding)
         base = value if _is_cross(holding) else converted(holding.position.cost, self.desk.rate(holding))
+        position = value - base + abs(base) * _initial(holding)
+
         unfilled = exposure.on(side) - abs(holding.position.quantity) * exposure.unit
         entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(holding)
-        return value - base + abs(base) * _initial(holding) + entries
+        return position + entries
 
     def keeps(self, exposure: Exposure, side: int) -> Decimal:
-        holding, min_fee = exposure.holding, self._min_fee(exposure.holding)
+        holding = exposure.holding
+        min_fee = self._min_fee(holding)
         if exposure.on(side):
             return self.uses(exposure) + min_fee
+
+        # A reversal frees what the old position ties up, but pays a fee to close it.
         closed = abs(self.desk.value(holding))
-        return min_fee + (closed and closed * self.desk.fee(holding, side) + min_fee)
+        closing_fee = closed and closed * self.desk.fee(holding, side) + min_fee
+        return min_fee + closing_fee
 
     def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
         return super().shown(equity - total, equity)
@@ -204,7 +227,7 @@ class Liquidation(Cash):
         return super().rate(exposure, side) + self._extra(exposure.holding, side)
 
     def uses(self, exposure: Exposure) -> Decimal:
-        side = 1 if exposure.long > exposure.short else -1
+        side = exposure.larger_side
         return super().uses(exposure) + exposure.on(side) * self._extra(exposure.holding, side)
 
     def shown(self, total: Decimal, equity: Decimal) -> None:
@@ -235,41 +258,59 @@ def _among(names: Container[str]) -> Callable[[Holding], Decimal]:
     return lambda holding: Decimal(holding.instrument.is_among(names))
 
 
-def _table(desk: Desk) -> Iterator[Limit]:
-    values, has_contracts = desk.exact, desk.book.has_derivatives
-    for symbol, most in desk.limits.max_quantity.items():
-        yield Quantity(desk, "max_quantity", most, _among([symbol]))
-    gross: dict[str, type[Limit]] = {"max_position_pct": Position, "max_exposure_pct": Limit}
-    yield from (kind(desk, name, values[name]) for name, kind in gross.items() if name in values)
-    if (name := "max_net_exposure_pct") in values:
-        yield from (Net(desk, name, values[name], side) for side in (1, -1))
-    for label, group in desk.limits.groups.items():
-        yield Weighted(desk, f"groups.{label}", exact(group.max_exposure_pct), _among(group.instruments))
-    if (name := "min_cash_pct") in values or has_contracts:
-        yield Cash(desk, name if name in values else "leverage", values.get(name, ZERO))
-    for name, rate in ("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance):
-        if name in values:
-            yield Weighted(desk, name, values[name], _of_contracts(rate))
-    if (name := "min_liquidation_distance_pct") in values and has_contracts:
-        yield Liquidation(desk, name, values[name])
-    if (name := "max_order_notional") in values:
-        yield OrderSize(desk, name, values[name])
-
-
 def limits_of(desk: Desk) -> list[Limit]:
     """Return the book's enabled limits on position size and exposure, in the order in which they are applied."""
     return desk.derived(_limits)
 
 
 def _limits(desk: Desk) -> list[Limit]:
-    return list(_table(desk))
+    """Build a limit for each setting that is on. To add a limit on size, add its line here."""
+    values = desk.exact
+    limits: list[Limit] = []
+
+    # Positions and exposure
+    for symbol, most in desk.limits.max_quantity.items():
+        limits.append(Quantity(desk, "max_quantity", most, _among([symbol])))
+    if "max_position_pct" in values:
+        limits.append(Position(desk, "max_position_pct", values["max_position_pct"]))
+    if "max_exposure_pct" in values:
+        limits.append(Limit(desk, "max_exposure_pct", values["max_exposure_pct"]))
+    if "max_net_exposure_pct" in values:
+        limits += [Net(desk, "max_net_exposure_pct", values["max_net_exposure_pct"], side) for side in (1, -1)]
+    for label, group in desk.limits.groups.items():
+        limits.append(Weighted(desk, f"groups.{label}", exact(group.max_exposure_pct), _among(group.instruments)))
+
+    limits += _limits_on_margin(desk)
+    if "max_order_notional" in values:
+        limits.append(OrderSize(desk, "max_order_notional", values["max_order_notional"]))
+    return limits
+
+
+def _limits_on_margin(desk: Desk) -> Iterator[Limit]:
+    """Yield the limits on cash and margin. A book with derivatives is always bound by their leverage."""
+    values = desk.exact
+    if "min_cash_pct" in values:
+        yield Cash(desk, "min_cash_pct", values["min_cash_pct"])
+    elif desk.book.has_derivatives:
+        yield Cash(desk, "leverage", ZERO)
+    for name, rate in ("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance):
+        if name in values:
+            yield Weighted(desk, name, values[name], _of_contracts(rate))
+    if "min_liquidation_distance_pct" in values and desk.book.has_derivatives:
+        yield Liquidation(desk, "min_liquidation_distance_pct", values["min_liquidation_distance_pct"])
 
 
 def withdrawable(desk: Desk) -> Decimal:
     """Return how much cash can be withdrawn from the book, leaving the initial margin and meeting its margin limits."""
-    equity, exposures = desk.equity(), [exposure_of(desk, desk.holdings[name]) for name in desk.active]
+    equity = desk.equity()
+    exposures = [exposure_of(desk, desk.holdings[name]) for name in desk.active]
     if all(each.holding.instrument.kind == "spot" for each in exposures):
         return min(desk.cash(), equity)
+
+    # Each limit allows some usage per unit of equity, so the present usage needs a least equity.
     on_margin = [x for x in limits_of(desk) if isinstance(x, Liquidation) or x.name.endswith("margin_pct")]
-    needs = (sum(map(x.uses, exposures), ZERO) / x.most(ONE) for x in (Cash(desk, "leverage", ZERO), *on_margin))
-    return equity - max(ZERO, *needs)
+    needed = ZERO
+    for limit in Cash(desk, "leverage", ZERO), *on_margin:
+        used = sum((limit.uses(each) for each in exposures), ZERO)
+        needed = max(needed, used / limit.most(ONE))
+    return equity - needed

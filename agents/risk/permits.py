@@ -15,13 +15,16 @@ from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.goals.sizer import is_too_small, kept
+from quorum.agents.intents import Missing
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import VETOED, Denial, Reason
 from quorum.agents.risk import decisions
 from quorum.agents.risk.room import Cut
-from quorum.agents.state.trading import LegKey, Missing, Permit, SizedLeg
+from quorum.agents.state.goals import LegKey, SizedLeg
+from quorum.agents.state.risk import Permit
 from quorum.ledger.money import CENT, COST_STEP, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import Clamp, ConfirmationRequested
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked
 
@@ -35,23 +38,29 @@ def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Deni
     """
     permits = holding.permits
     if desk.book.risk.code:
-        if not (check := _answered_check(desk, holding, entry, cut)):
+        check = _answered_check(desk, holding, entry, cut)
+        if check is None:
             return None
         if denial := _apply_caps(holding, check, cut):
             return denial
         permits.checks.remove(check)
-    if consent := _find(permits.confirmations, entry):  # after the caps, or one that halves would do so twice
+
+    # A person's consent is applied after the caps, or a cap that halves would do so twice.
+    if consent := _find(permits.confirmations, entry):
         cut.quantity = min(cut.quantity, consent.quantity)
         permits.confirmations.remove(consent)
-    elif needs_person(desk, holding, entry.leg.side, cut):
-        if holding.goal.request and (smaller := _without_person(desk, holding, entry.leg.side, cut)):
-            return smaller
-        proposal = decisions.propose(desk, holding, entry)
-        if desk.keeps_trades:
-            trades.note_proposal(desk, holding, entry.leg.side, proposal)
-        permits.confirmations.append(ask_person(desk, holding, entry.leg, cut.quantity, cut.unit, proposal))
-        return None
-    return cut
+        return cut
+    if not needs_person(desk, holding, entry.leg.side, cut):
+        return cut
+
+    smaller = _without_person(desk, holding, entry.leg.side, cut) if holding.goal.request else None
+    if smaller:
+        return smaller
+    proposal = decisions.propose(desk, holding, entry)
+    if desk.keeps_trades:
+        trades.note_proposal(desk, holding, entry.leg.side, proposal)
+    permits.confirmations.append(ask_person(desk, holding, entry.leg, cut.quantity, cut.unit, proposal))
+    return None
 
 
 def _without_person(desk: Desk, holding: Holding, side: int, cut: Cut) -> Cut | None:
@@ -79,9 +88,9 @@ def pass_time(desk: Desk, holding: Holding) -> None:
     for permit in list(permits.confirmations):
         if permit.leg not in legs:
             _end(desk, holding, permit, Denial("a newer proposal takes its place"))
-        elif votes.vetoes(desk, holding, permit.leg[0]):
+        elif votes.vetoes(desk, holding, permit.leg.side):
             _end(desk, holding, permit, Denial(VETOED))
-        elif holding.reach(permit.leg[0]) != permit.adds_to:
+        elif holding.reach(permit.leg.side) != permit.adds_to:
             _end(desk, holding, permit, Denial("the position has changed since"))
         elif permit.expires_at <= desk.now:
             refuse(desk, holding, permit, Denial("not confirmed in time"))
@@ -103,7 +112,7 @@ def _answered_check(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> P
             _next_turn(desk)
         return check
     if desk.approvals.checking:
-        desk.postponed[name] = None
+        desk.postpone(holding)
         return None
     stop, notional = price_of(entry.stop, leg.price, -leg.side), float(cut.quantity * cut.unit)
     desk.approvals.checking = name, _request_check(desk, holding, leg.key, cut.quantity, notional, leg.price, stop)
@@ -117,25 +126,27 @@ def caps_at_stop(
 
     Return the size caps that it exceeds; None while waiting.
     """
-    key, checks, quantity = (
-        (side, 0.0, None, stop),
-        holding.permits.checks,
-        max(kept(holding, side)[1], holding.reach(side)),
-    )
+    # A question about a stop is stored like one about an entry of no size, with the stop in place of its trigger.
+    key = LegKey(side, 0.0, None, stop)
+    quantity = max(kept(holding, side).quantity, holding.reach(side))
     notional = float(quantity * desk.unit(holding, entry))
-    if (check := next((each for each in checks if each.leg == key), None)) is None:
+
+    checks = holding.permits.checks
+    check = next((each for each in checks if each.leg == key), None)
+    if check is None:
         _request_check(desk, holding, key, quantity, notional, entry, stop)
-    elif check.is_answered:
-        checks.remove(check)
-        return [cap for cap in check.caps if cap.notional < notional]
-    return None
+        return None
+    if not check.is_answered:
+        return None
+    checks.remove(check)
+    return [cap for cap in check.caps if cap.notional < notional]
 
 
 def _request_check(
     desk: Desk, holding: Holding, key: LegKey, quantity: Decimal, notional: float, price: Decimal, stop: Decimal | None
 ) -> str:
     """Ask the risk file about a position, and return the id of the request."""
-    side, goal, expires_at = key[0], holding.goal.cause, desk.now + ANSWER_WITHIN_NS
+    side, goal, expires_at = key.side, holding.goal.cause, desk.now + ANSWER_WITHIN_NS
     terms = {"price": float(price), "notional": notional, "stop_price": None if stop is None else float(stop)}
     id = desk.emit(CheckRequested, holding.name, goal, side="buy" if side > 0 else "sell", **terms).id
     permit = Permit(id=id, leg=key, quantity=quantity, adds_to=holding.reach(side), expires_at=expires_at, goal=goal)
@@ -162,18 +173,25 @@ def record_check(desk: Desk, holding: Holding, event: EntryChecked) -> None:
 
 
 def _apply_caps(holding: Holding, check: Permit, cut: Cut) -> Denial | None:
-    cut.quantity = min(cut.quantity, check.quantity)
+    """Reduce an entry's size to the caps that the user's risk file has answered. Return a denial if nothing is left."""
+    cut.quantity = min(cut.quantity, check.quantity)  # the answer does not cover more than was asked about
     for cap in check.caps:
-        if not cap.notional > 0.0:
+        if not cap.notional > 0.0:  # also for NaN
             return Denial("risk rule", cap.check, value=cap.reason)
-        most, notional = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP)), cut.quantity * cut.unit
-        cut.max_notional = min(cut.max_notional, holding.reach(check.leg[0]) * cut.unit + most)
-        if notional > most:
-            before, after = to_cent(notional), to_cent(most)
-            cut.clamps.append(Clamp(limit=cap.check, value=most, before=before, after=after, reason=cap.reason))
-            cut.quantity, cut.is_final = floor_to_step(most / cut.unit, holding.instrument.lot_size), True
-            if is_too_small(holding, cut.quantity, cut.price):
-                return Denial("too small", cap.check, f"{most:f}", str(after))
+
+        # The cap also bounds the fill, in case the price rises before it.
+        most = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))
+        cut.max_notional = min(cut.max_notional, holding.reach(check.leg.side) * cut.unit + most)
+        notional = cut.quantity * cut.unit
+        if notional <= most:
+            continue
+
+        after = to_cent(most)
+        cut.clamps.append(Clamp(limit=cap.check, value=most, before=to_cent(notional), after=after, reason=cap.reason))
+        cut.quantity = floor_to_step(most / cut.unit, holding.instrument.lot_size)
+        cut.is_final = True
+        if is_too_small(holding, cut.quantity, cut.price):
+            return Denial("too small", cap.check, f"{most:f}", str(after))
     return None
 
 
@@ -243,13 +261,38 @@ def ask_person(
     )
 
 
+def hold_manual_trade(holding: Holding, request: TradeRequested, permit: Permit) -> None:
+    """Keep an operator's request until a person answers `permit`. Until then it changes nothing."""
+    holding.permits.manual = request, permit
+
+
+def manual_trade_of(holding: Holding, permit: Permit) -> TradeRequested | None:
+    """Return the operator's request that waits for this confirmation, or None if it is about the goal's own entry."""
+    if holding.permits.manual is None:
+        return None
+    request, awaited = holding.permits.manual
+    return request if awaited is permit else None
+
+
+def confirm(holding: Holding, permit: Permit) -> None:
+    """Note that a person has agreed to a trade. A manual trade then no longer waits."""
+    permit.is_answered = True
+    if manual_trade_of(holding, permit):
+        holding.permits.manual = None
+
+
+def keep_consent(holding: Holding, permit: Permit) -> None:
+    """Keep the confirmation of a manual trade that has become the goal, so that its entry does not ask again."""
+    holding.permits.confirmations.append(permit)
+
+
 def not_awaiting_person(holding: Holding, entries: list[Missing]) -> list[Missing]:
     """Return the entries in whose direction no confirmation is pending. A confirmed entry keeps its proposal's id."""
     permits = holding.permits.confirmations
     for entry in entries:
         if permit := _find(permits, entry):
             entry.proposal = permit.proposal
-    return [entry for entry in entries if all(x.is_answered or x.leg[0] != entry.leg.side for x in permits)]
+    return [entry for entry in entries if all(x.is_answered or x.leg.side != entry.leg.side for x in permits)]
 
 
 def awaiting_person(holding: Holding) -> list[Permit]:
@@ -274,9 +317,11 @@ def end_all(desk: Desk, holding: Holding, reason: Reason) -> None:
 
 
 def _end(desk: Desk, holding: Holding, permit: Permit, denial: Denial) -> None:
-    permits, request = holding.permits, holding.goal.request
-    if permits.manual and permits.manual[1] is permit:
-        request, permits.manual = permits.manual[0].id, None
+    """Drop a request for confirmation, and log the rejection of its proposal."""
+    if manual_trade := manual_trade_of(holding, permit):
+        request = manual_trade.id
+        holding.permits.manual = None
     else:
-        permits.confirmations.remove(permit)
+        request = holding.goal.request
+        holding.permits.confirmations.remove(permit)
     decisions.log_rejection(desk, holding, permit.proposal, denial, request, permit.adds_to)

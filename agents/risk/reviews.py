@@ -13,7 +13,7 @@ from quorum.agents.risk.checks import halted, reward_to_risk
 from quorum.agents.risk.limits import Exposure, exposure_of
 from quorum.agents.risk.permits import caps_at_stop
 from quorum.agents.risk.room import ROUNDING, Room, scale_of_weights
-from quorum.agents.state.trading import Trade, Trigger
+from quorum.agents.state.goals import Trade, Trigger
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeRejected
@@ -32,26 +32,35 @@ def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Dec
 
 def scale_again(desk: Desk) -> None:
     """Rescale the unfinished entries of a rebalance after the risk limits have changed, keeping their proportions."""
-    stated = {x: x.signal.stated for x in desk.listed if x.signal.stated and x.signal.stated.unit == "weight"}
-    weights = {x.name: leg.size for x, each in stated.items() for leg in each.target.legs if leg.size}
+    targets = {name: signal.stated for name, signal in desk.signals.items() if signal.stated}
+    targets = {name: stated for name, stated in targets.items() if stated.unit == "weight"}
+    weights = {name: leg.size for name, stated in targets.items() for leg in stated.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)
-    for holding, each in stated.items():
-        rescale(holding.trading, each, scale)
+    for name, stated in targets.items():
+        rescale(desk.holdings[name].trading, stated, scale)
 
 
 def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool | None:
     """Run the risk checks on widening a position's stop to `stop`, or removing it (None), and log the decision.
 
-    The new stop must meet every limit that depends on an entry's stop. Return whether it is approved, or None while the
-    user's own risk checks have yet to answer.
+    Return whether it is approved, or None while the user's own risk checks have yet to answer.
     """
-    name, entry = holding.name, max(trade.rolled[1] if trade.rolled else holding.entry_price(), FINEST_TICK)
-    risks_loss = stop is None or trade.side * (stop - entry) < ZERO
-    denial = halted(desk, holding) or (_too_wide(desk, holding, trade, entry, stop) if risks_loss else None)
-    if risks_loss and desk.book.risk.code and not denial:
-        if (caps := caps_at_stop(desk, holding, trade.side, entry, stop)) is None:
+    entry_price = trade.rolled.entry_price if trade.rolled else holding.entry_price()
+    entry_price = max(entry_price, FINEST_TICK)
+
+    # A stop that can lose money must meet every limit that an entry's stop must meet.
+    denial = halted(desk, holding)
+    risks_loss = stop is None or trade.side * (stop - entry_price) < ZERO
+    if risks_loss and not denial:
+        denial = _too_wide(desk, holding, trade, entry_price, stop)
+    if risks_loss and not denial and desk.book.risk.code:
+        exceeded = caps_at_stop(desk, holding, trade.side, entry_price, stop)
+        if exceeded is None:
             return None
-        denial = Denial("risk rule", caps[0].check, value=caps[0].reason) if caps else None
+        if exceeded:
+            denial = Denial("risk rule", exceeded[0].check, value=exceeded[0].reason)
+
+    name = holding.name
     proposal = desk.emit(StopProposed, name, desk.cause, instrument=name, stop_price=stop)
     if denial:
         why = {"reason": denial.reason, "limit": denial.limit, "limit_value": denial.limit_value, "value": denial.value}
@@ -64,7 +73,10 @@ def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal 
 def _too_wide(desk: Desk, holding: Holding, trade: Trade, entry: Decimal, stop: Decimal | None) -> Denial | None:
     if desk.limits.sizing == "risk_per_trade":
         loss = loss_at_stop(desk, holding, trade.side, entry, Trigger(stop)) if stop else float(entry)
-        most, quantity = desk.exact["risk_per_trade_pct"], max(kept(holding, trade.side)[1], holding.reach(trade.side))
+        most, quantity = (
+            desk.exact["risk_per_trade_pct"],
+            max(kept(holding, trade.side).quantity, holding.reach(trade.side)),
+        )
         if isinstance(loss, Denial) or quantity * desk.unit(holding, exact(loss)) * 100 > desk.equity() * most:
             return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
     if desk.limits.min_reward_to_risk:
@@ -75,23 +87,26 @@ def _too_wide(desk: Desk, holding: Holding, trade: Trade, entry: Decimal, stop: 
 
 
 def oversized(desk: Desk) -> Iterator[Holding]:
-    """Yield the instruments whose working entries no longer fit the limits.
-
-    Entries are checked each hour, or each bar if bars are longer, and whenever a hedge may have gone.
-    """
-    if is_due := desk.now >= desk.approvals.review_at:
+    """Yield the instruments whose working entries no longer fit the limits."""
+    # All limits are checked each hour, or each bar if bars are longer. Net exposure is checked at every decision,
+    # because a hedge may have gone.
+    is_due = desk.now >= desk.approvals.review_at
+    if is_due:
         every = max(RETRY_S, desk.bar_s) * NS_PER_S
         desk.approvals.review_at = (desk.now // every + 1) * every
     elif not desk.limits.max_net_exposure_pct:
         return
+
     room = None
-    for holding in map(desk.holdings.__getitem__, sorted(desk.active)):
-        if not (orders := holding.orders.working.values()):
+    for name in sorted(desk.active):
+        holding = desk.holdings[name]
+        if not holding.orders.working:
             continue
-        for side in dict.fromkeys(x.terms.side for x in orders if x.terms.role == "entry" and not x.is_canceling):
+        entries = [x for x in holding.orders.working.values() if x.terms.role == "entry" and not x.is_canceling]
+        for side in dict.fromkeys(order.terms.side for order in entries):
             room = room or Room(desk, max(desk.equity(), ZERO) * ROUNDING)
             bounds = room.bounds(_at_own_prices(desk, holding, side), side)
-            if any(most < ZERO for limit, most, _, _ in bounds if is_due or limit.is_passing):
+            if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_passing):
                 yield holding
                 break
 
@@ -99,12 +114,13 @@ def oversized(desk: Desk) -> Iterator[Holding]:
 def _at_own_prices(desk: Desk, holding: Holding, side: int) -> Exposure:
     """Return an exposure at the highest price at which its entries can fill. A rally does not enlarge a limit below."""
     exposure = exposure_of(desk, holding)
-    entries = [x.terms for x in holding.orders.working.values() if x.terms.role == "entry" and x.terms.side == side]
-    prices = [
-        (max if bool(terms.trigger) == (side > 0) else min)(
-            terms.trigger or terms.limit or exposure.price, exposure.price
-        )
-        for terms in entries
-    ]
+    prices = []
+    for order in holding.orders.working.values():
+        terms = order.terms
+        if terms.role == "entry" and terms.side == side:
+            # A buy stop and a sell limit fill above the market, and the other two below it.
+            own_price = terms.trigger or terms.limit or exposure.price
+            fills_above = bool(terms.trigger) == (side > 0)
+            prices.append(max(own_price, exposure.price) if fills_above else min(own_price, exposure.price))
     exposure.unit = desk.unit(holding, abs(max(prices)))
     return exposure

@@ -19,6 +19,18 @@ Asks = dict[tuple[str, int], Decimal]
 """Notional by instrument and side."""
 
 
+class Bound(Struct, frozen=True, gc=False):
+    """What one risk limit leaves for one entry."""
+
+    limit: Limit
+    left: Decimal
+    """The notional that still fits; negative if the limit is already exceeded."""
+    used: Decimal
+    """How much of the limit is used without the entry."""
+    rate: Decimal
+    """How much of the limit each unit of the entry's notional uses."""
+
+
 class Cut(Struct, gc=False):
     """The size of an entry after the risk limits have reduced it. Amounts are in the book's currency."""
 
@@ -30,8 +42,7 @@ class Cut(Struct, gc=False):
     max_notional: Decimal
     """Of the whole position, at the fill; infinite if no limit bounds it."""
     clamps: list[Clamp]
-    bounds: list[tuple[Limit, Decimal, Decimal, Decimal]]
-    """As `Room.bounds` yields them."""
+    bounds: list[Bound]
     is_final: bool
     """False if the rest is entered once this has filled."""
 
@@ -56,20 +67,24 @@ class Room:
         """Return how much of a risk limit all instruments except `name` use; 0 if the limit is per instrument."""
         if not limit.is_shared:
             return ZERO
+
+        # The sums are updated only when they are needed. That of `name` itself is not, so it may stay out of date.
         for stale in [each for each in self._stale if each != name]:
             del self._stale[stale]
             exposure = exposure_of(self.desk, self.desk.holdings[stale])
-            for each, used in self._used.items():
-                before, used[stale] = used.get(stale, ZERO), each.uses(exposure)
-                self._totals[each] += used[stale] - before
+            for shared, used in self._used.items():
+                before = used.get(stale, ZERO)
+                used[stale] = shared.uses(exposure)
+                self._totals[shared] += used[stale] - before
         return self._totals[limit] - self._used[limit].get(name, ZERO)
 
-    def bounds(self, exposure: Exposure, side: int) -> Iterator[tuple[Limit, Decimal, Decimal, Decimal]]:
-        """Yield each risk limit on an entry, with the notional left, the usage so far, and the usage per unit."""
+    def bounds(self, exposure: Exposure, side: int) -> Iterator[Bound]:
+        """Yield what each risk limit leaves for an entry on this side. Limits that it does not use are left out."""
         for limit in self.limits:
-            if (rate := limit.rate(exposure, side)) > ZERO:
+            rate = limit.rate(exposure, side)
+            if rate > ZERO:
                 used = self.others(limit, exposure.holding.name) + limit.keeps(exposure, side)
-                yield limit, (limit.most(self.equity) - used) / rate, used, rate
+                yield Bound(limit, (limit.most(self.equity) - used) / rate, used, rate)
 
     def shares(self, asks: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Asks]:
         """Divide the free capacity of the book-wide risk limits among simultaneous entries.
@@ -78,16 +93,20 @@ class Room:
         notional that it grants to each entry, in proportion to its need. The tightest limit is divided first, and what
         its entries then cannot use under other limits goes to the remaining entries (progressive filling).
         """
-        short: dict[Limit, Asks] = {}
+        shares: dict[Limit, Asks] = {}
         settled: Asks = {}
         while True:
-            cuts = {x: self._cut(x, asks | settled, settled, exposures) for x in self._used if x not in short}
-            tightest = max(cuts, key=lambda each: cuts[each][0], default=None)
-            if tightest is None or not cuts[tightest][0]:
-                self.stretch = self._stretches(asks | settled, exposures) if len(exposures) > 1 else {}
-                return short
-            short[tightest] = cuts[tightest][1]
-            settled |= short[tightest]
+            # Find the limit under which the entries that are not settled yet lack the largest part of their need.
+            cuts = {x: self._cut(x, asks | settled, settled, exposures) for x in self._used if x not in shares}
+            lacking = {limit: part for limit, (part, _) in cuts.items() if part}
+            if not lacking:
+                break
+            tightest = max(lacking, key=lacking.__getitem__)
+            _, shares[tightest] = cuts[tightest]
+            settled |= shares[tightest]
+
+        self.stretch = self._stretches(asks | settled, exposures) if len(exposures) > 1 else {}
+        return shares
 
     def _stretches(self, granted: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Decimal]:
         """Return, for each shared limit, the factor by which all simultaneous entries may grow before they break it.
@@ -119,24 +138,41 @@ class Room:
 
         The excess is negative if they fit. A reversal first takes over the room of its old side.
         """
-        room, needs, needed = limit.most(self.equity) - self.others(limit), {}, dict[str, tuple[Decimal, bool]]()
+        room = limit.most(self.equity) - self.others(limit)
+        needs: Asks = {}  # in notional
+        largest: dict[
+            str, tuple[Decimal, bool]
+        ] = {}  # by instrument: its need in the limit's unit, and if it is unsettled
         for (name, side), notional in asks.items():
-            exposure, is_open = exposures[name], (name, side) not in settled
-            if (rate := limit.rate(exposure, side)) > ZERO:
-                need = max(limit.keeps(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
-                needs[name, side] = need / rate if is_open else ZERO
-                needed[name] = max((need, is_open), needed.get(name, (ZERO, False)))  # of two stop entries, one fills
-        excess = sum((need for need, _ in needed.values()), ZERO) - room
-        return excess, sum((need for need, is_open in needed.values() if is_open), ZERO), needs
+            exposure = exposures[name]
+            rate = limit.rate(exposure, side)
+            if rate <= ZERO:
+                continue
+            is_unsettled = (name, side) not in settled
+            need = max(limit.keeps(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
+            needs[name, side] = need / rate if is_unsettled else ZERO
+
+            # Of an instrument's two stop entries only one fills, so only the larger counts.
+            largest[name] = max((need, is_unsettled), largest.get(name, (ZERO, False)))
+
+        total = sum((need for need, _ in largest.values()), ZERO)
+        unsettled = sum((need for need, is_unsettled in largest.values() if is_unsettled), ZERO)
+        return total - room, unsettled, needs
 
     def oldest_reduction(self, limit: Limit) -> list[tuple[int, str]]:
-        """Return the times and instruments of the two oldest pending exits or cancels that will free this limit."""
-        found: dict[str, int] = {}
-        for name, used in self._used[limit].items():
-            for order in self.desk.holdings[name].orders.working.values() if used > ZERO else ():
-                if order.is_canceling if order.terms.role == "entry" else not (order.terms.limit or order.is_canceling):
-                    found.setdefault(name, order.placed_at)
-        return sorted((at, name) for name, at in found.items())[:2]
+        """Return the times and instruments of the two oldest pending exits or cancels that will free this limit.
+
+        Two are enough, because an entry ignores only those of its own instrument.
+        """
+        placed_at: dict[str, int] = {}
+        users = (name for name, used in self._used[limit].items() if used > ZERO)
+        for name in users:
+            for order in self.desk.holdings[name].orders.working.values():
+                is_canceled_entry = order.terms.role == "entry" and order.is_canceling
+                is_market_exit = order.terms.role != "entry" and not (order.terms.limit or order.is_canceling)
+                if is_canceled_entry or is_market_exit:
+                    placed_at.setdefault(name, order.placed_at)
+        return sorted((at, name) for name, at in placed_at.items())[:2]
 
 
 def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, str]:
@@ -144,12 +180,21 @@ def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, s
 
     The second value is the name of the binding limit, or an empty string if the weights fit as they are.
     """
-    wanted = [(exposure_of(desk, desk.holdings[x]), 1 if w > 0 else -1, exact(abs(w))) for x, w in weights.items()]
-    scale, name = ONE, ""
+    exposures = {name: exposure_of(desk, desk.holdings[name]) for name in weights}
+    scale = ONE
+    binding = ""
     for limit in limits_of(desk):
-        if wanted and not limit.most(ZERO):
-            parts = [weight * limit.rate(exposure, side) for exposure, side, weight in wanted]
-            needed, most = sum(parts, ZERO) if limit.is_shared else max(parts), limit.most(ONE)
-            if needed > most * ROUNDING and most / needed < scale:
-                scale, name = most / needed, limit.name
-    return float(scale) if exact(float(scale)) <= scale else nextafter(float(scale), 0.0), name
+        if not weights or limit.most(ZERO):  # a limit that allows something without equity is a fixed amount
+            continue
+        parts = [exact(abs(x)) * limit.rate(exposures[name], 1 if x > 0 else -1) for name, x in weights.items()]
+        needed = sum(parts, ZERO) if limit.is_shared else max(parts)
+        most = limit.most(ONE)
+        if needed > most * ROUNDING and most / needed < scale:
+            scale = most / needed
+            binding = limit.name
+
+    # Rounding to a float must not lift the weights above the limit.
+    factor = float(scale)
+    if exact(factor) > scale:
+        factor = nextafter(factor, 0.0)
+    return factor, binding

@@ -12,9 +12,9 @@ from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due
 from quorum.agents.rollout import stages
 from quorum.agents.rollout.stages import NEXT, incumbent_of, objection_to, reset_due
+from quorum.agents.state.consensus import FRESH_NS
 from quorum.agents.state.rollout import Question, Round, Trial
 from quorum.agents.state.track_record import Outcome, TrackRecord, accuracy_of, deterioration, silence
-from quorum.agents.state.voting import FRESH_NS
 from quorum.market.bars import BAR_POLL_NS
 from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S

@@ -1,1 +1,1 @@
-"""All state of the trading core. Each record is written by only one package of `agents`, and may be read by any."""
+"""All state of the trading core. Each stage writes only the module of its own name, and may read any."""

@@ -16,7 +16,7 @@ import msgspec
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.agents.accounts import next_mark_at
+from quorum.agents.accounts.agent import next_mark_at
 from quorum.archive.reader.archive import Input, archived_inputs, open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.files.parquet import read_parquet

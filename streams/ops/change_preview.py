@@ -69,8 +69,8 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
 
 def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
     """Yield what becomes of each limit that a command has set."""
-    kept = surviving(desk.book.risk, after.risk, desk.breakers.changed_limits)
-    for name, value in desk.breakers.changed_limits.items():
+    kept = surviving(desk.book.risk, after.risk, desk.changed_limits)
+    for name, value in desk.changed_limits.items():
         fate = "stays so" if name in kept else f"becomes {_shown(getattr(after.risk, name))}"
         yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"
 

@@ -32,7 +32,7 @@ class RehearsalStrategy:
         events = step(self.desk, entry)
         if type(entry) not in MARKET_EVENTS:
             return self.host.follow(entry, events)
-        self.closed += [(self.desk.holdings[entry.key], bar) for bar in self.desk.closed]
+        self.closed += [(self.desk.holdings[entry.key], bar) for bar in self.desk.closed_bars]
         return ()
 
     def answer(self, now: int, journal: Journal) -> None:

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents import accounts
+from quorum.agents.accounts import agent as accounts
 from quorum.agents.desk import Desk
 from quorum.ledger.money import CONTEXT
 from quorum.schemas.base import NS_PER_MIN

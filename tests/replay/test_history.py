@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.settings import started
-from quorum.agents.step import see, step
+from quorum.agents.step import on_market_data, step
 from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
@@ -42,7 +42,7 @@ def seen(root: Path, start_ns: int) -> Desk:
     desk = started(BOOK, DAY)
     for frame in open_archive(root, BOOK, start_ns, NOW).frames():
         for row in frame.rows(0, len(frame)):
-            see(desk, row)
+            on_market_data(desk, row)
     return desk
 
 

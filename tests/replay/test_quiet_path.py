@@ -8,7 +8,7 @@ import msgspec
 import numpy as np
 import pytest
 
-from quorum.agents.step import see
+from quorum.agents.step import on_market_data
 from quorum.connectors.files.calendars import stored
 from quorum.market.bars import Candle
 from quorum.market.calendar import calendar_of
@@ -41,7 +41,7 @@ def test_skipping_bars_changes_nothing(case: str, monkeypatch: pytest.MonkeyPatc
 
     def counted(desk: Any, row: Any) -> object:
         seen.append(row)
-        return see(desk, row)
+        return on_market_data(desk, row)
 
     def replayed() -> tuple[object, list[bytes]]:
         engine = engine_of(book, log := MemoryLog())
@@ -49,7 +49,7 @@ def test_skipping_bars_changes_nothing(case: str, monkeypatch: pytest.MonkeyPatc
         assert engine.desk.accounts.fills.booked
         return log.lines, states
 
-    monkeypatch.setattr("quorum.replay.engine.see", counted)
+    monkeypatch.setattr("quorum.replay.engine.on_market_data", counted)
     skipping = replayed()
     assert len(seen) < 0.7 * len(market.number)
     monkeypatch.setattr("quorum.replay.engine.are_regular_bars", lambda *_: False)

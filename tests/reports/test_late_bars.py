@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from quorum.agents.desk import Desk
-from quorum.agents.step import see
+from quorum.agents.step import on_market_data
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.market.periods import WEEK_S
 from quorum.reports.measures.instrument_rows import ByInstrument
@@ -37,7 +37,7 @@ def mixed_feeds(seed: int, bar_s: int, part_s: int) -> Frame:
 def late_for_the_book(book: Book, frame: Frame) -> Iterator[int]:
     desk = Desk(book)
     for i, row in enumerate(frame.rows()):
-        see(desk, row)
+        on_market_data(desk, row)
         if frame.values[i, 5] == desk.bar_s * NS_PER_S and desk.listed[row[1]].market.price != i + 1:
             yield i
 

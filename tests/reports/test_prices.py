@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.desk import Desk
-from quorum.agents.step import see
+from quorum.agents.step import on_market_data
 from quorum.market.frame import BAR, Frame
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
@@ -34,7 +34,7 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
     """Return each instrument's last price per interval, as the agents know it after the last event."""
     desk, samples, latest = Desk(book), {}, [0] * len(frame.instruments)
     for row in range(len(frame)):
-        see(desk, *frame.rows(row, row + 1))
+        on_market_data(desk, *frame.rows(row, row + 1))
         k, time = int(frame.instrument[row]), int(frame.observed_at[row])
         if frame.kind[row] == BAR and 0 < time - frame.occurred_at[row] <= min(frame.values[row, 5] / 10, 59e9):
             time = max(latest[k], int(frame.occurred_at[row]))  # a mark waits for it

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.policy.rejections import Denial
-from quorum.agents.state.trading import Trigger
+from quorum.agents.state.goals import Trigger
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group
 from quorum.schemas.events.targets import Leg, Target
@@ -48,13 +48,13 @@ BUGS = {
     "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
     "working entries are forgotten": Bug("orders.reconciliation._serves", lambda *_: True, "two entries"),
     "a halt lets entries pass": Bug("desk.Desk.constrained", lambda *_: "", "opened in a halt", seed=1),
-    "nothing is closed": Bug("step.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
+    "nothing is closed": Bug("orders.agent.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
     "a backlog is traded": Bug("step.is_current", lambda *_: True, "entry on a backlog"),
     "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
     "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
     "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=70),
     "nobody is asked": Bug("risk.permits.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
-    "a stop widens unasked": Bug("risk.reviews.allows_wider_stop", lambda *_: True, "exits", "ladders"),
+    "a stop widens unasked": Bug("risk.agent.allows_wider_stop", lambda *_: True, "exits", "ladders"),
     "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolio", 3),
     "a reset wakes nothing": Bug("desk.Desk.touch_all", lambda _: None, "stuck", seed=21),
     "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers", 2),

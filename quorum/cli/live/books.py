@@ -139,7 +139,7 @@ def show(
     data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     with suppress(BookError):  # the settings of a book whose code is not trusted must still be shown
         desk = running_desk(book)
-        for name, value in desk.breakers.changed_limits.items() if desk else ():
+        for name, value in desk.changed_limits.items() if desk else ():
             data_output().write(f"# risk.{name} is {value:g} now, by `quorum control limits`\n")
 
 

@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from quorum.agents.state.consensus import takes_side
 from quorum.agents.state.track_record import accuracy_of
-from quorum.agents.state.voting import takes_side
 from quorum.display.formats import moment, number, percent, price, signed, span
 from quorum.reports.explain.checks import describe_rejection
 from quorum.schemas.base import NS_PER_MS, Event, venue_of

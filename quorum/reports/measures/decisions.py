@@ -14,7 +14,7 @@ from statistics import fmean
 import msgspec
 
 from quorum.agents.policy.sizing import SCALINGS
-from quorum.agents.state.voting import takes_side
+from quorum.agents.state.consensus import takes_side
 from quorum.ledger.money import plain, quantize
 from quorum.reports.explain.reasons import is_limit
 from quorum.reports.measures.calibration import Calibration

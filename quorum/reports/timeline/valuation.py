@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.policy.setting_changes import permitted, surviving
-from quorum.agents.state.voting import is_voided, voting_setup
+from quorum.agents.state.consensus import is_voided, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.ledger.margin import Holding, liquidation_price
 from quorum.ledger.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent

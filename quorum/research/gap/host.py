@@ -13,7 +13,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.commands import manual_trades
-from quorum.agents.commands.dispatch import is_allowed
+from quorum.agents.commands.agent import is_allowed
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import NEVER
@@ -121,7 +121,7 @@ class Host(Backtest):
     def _answer(self, now: int) -> None:
         closed, self._closed = self._closed, []
         if self._step is Step.REPORTS:
-            self._delays.bars.append((now, self.desk.answers.bar_seq))
+            self._delays.bars.append((now, self.desk.awaited.bar_seq))
         self.strategy.answer(closed, now, self._send_answer)
         self._due = 0
 

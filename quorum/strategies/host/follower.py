@@ -151,9 +151,9 @@ class Follower:
             self._follow_settings(desk, before)
         elif not is_market_data:
             self._follow_input(desk, entry, events)
-        elif desk.closed:
+        elif desk.closed_bars:
             holding = desk.holdings[entry.key]
-            self._closed += [(holding, bar) for bar in desk.closed]
+            self._closed += [(holding, bar) for bar in desk.closed_bars]
             # The host waits for the other bars of a live feed. Archived bars are grouped by their time.
             if holding.market.bar_delay or holding.market.forming or len(self._closed) >= len(desk.listed):
                 self._ask(desk)
@@ -192,7 +192,7 @@ class Follower:
             return
         if warning := state.statements.take_missed(entry.saw):
             self._owe(desk, StrategyWarned, text=warning[:MAX_NOTE_CHARS])
-        if entry.saw == desk.answers.saw and (differing := state.statements.confirm(entry)):
+        if entry.saw == desk.received.saw and (differing := state.statements.confirm(entry)):
             self._differ(desk, entry, differing[0])
         elif entry.targets and any(type(each) is TargetsStated for each in state.owed):
             self._owe_answer(desk)  # without the targets that have just arrived

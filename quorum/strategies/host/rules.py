@@ -19,7 +19,7 @@ from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.goals.auctions import size_of
 from quorum.agents.goals.sizer import largest_size
 from quorum.agents.policy.rejections import NOT_SHORTABLE
-from quorum.agents.state.trading import Ending
+from quorum.agents.state.goals import Ending
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.targets import Target

@@ -8,9 +8,9 @@ from msgspec import Struct
 
 from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
+from quorum.agents.policy.rejections import NOT_CURRENT
 from quorum.agents.settings import strategy_of
 from quorum.agents.state.snapshot import NEVER, pack, unpack
-from quorum.agents.timetable import NOT_CURRENT
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book

@@ -124,7 +124,7 @@ class BookHost:
     def awaits_strategy(self) -> bool:
         """Whether the desk waits for an answer of the strategy or the risk file."""
         desk = self.running.desk
-        return desk is not None and (desk.answers.overdue_at != NEVER or desk.approvals.checking is not None)
+        return desk is not None and (desk.awaited.overdue_at != NEVER or desk.approvals.checking is not None)
 
     def feed(self, entries: Sequence[Event]) -> list[Event]:
         """Process entries in order, skipping those already processed, and return the resulting events.

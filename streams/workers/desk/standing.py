@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from quorum.agents.desk import Desk
-from quorum.agents.state.trading import Constraint
+from quorum.agents.state.breakers import Constraint
 from quorum.reports.state import State, kind_of_money, price_state
 from quorum.schemas.base import venue_of
 from quorum.schemas.events.decisions import HALTING

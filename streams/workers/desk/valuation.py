@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from decimal import localcontext
 
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.timetable import EXPIRING, NOT_CURRENT, is_gone
+from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.ledger.money import CONTEXT, COST_STEP, ZERO, plain, to_step
 from quorum.ledger.rates import converted
 from quorum.market.frame import BAR
@@ -63,7 +63,7 @@ def _position(desk: Desk, holding: Holding) -> PositionValue:
 def _is_idle(holding: Holding) -> bool:
     """Return whether the book needs no prices of an instrument while it is flat."""
     named = holding.constraints
-    return holding.instrument.closing or is_gone(holding) or EXPIRING in named or NOT_CURRENT in named
+    return holding.instrument.closing or holding.is_gone or EXPIRING in named or NOT_CURRENT in named
 
 
 def _opens_at(holding: Holding, at: int) -> int:

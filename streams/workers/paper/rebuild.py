@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
+from quorum.agents.state.orders import Order
 from quorum.agents.state.snapshot import pack
-from quorum.agents.state.trading import Order
 from quorum.ledger.money import subtract
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from quorum import LONG, Want
 from quorum.agents.breakers.windows import SLOTS, highest, remember
-from quorum.agents.state.trading import Peaks
+from quorum.agents.state.breakers import Peaks
 from quorum.market.frame import QUOTE
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.step import see, step
+from quorum.agents.step import on_market_data, step
 from quorum.market.frame import TRADE
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked
@@ -26,7 +26,7 @@ class Journal:
 
     def __init__(self) -> None:
         self.desk, self.alerts = Desk(daily_book()), list[str]()
-        see(self.desk, (TRADE, 0, 1, at(1), at(1), [100.0, 1.0], ""))
+        on_market_data(self.desk, (TRADE, 0, 1, at(1), at(1), [100.0, 1.0], ""))
 
     def add(self, kind: type[Event], id: str = "", **fields: Any) -> list[OrderRequested]:
         events = []

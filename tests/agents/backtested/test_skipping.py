@@ -10,7 +10,7 @@ import pytest
 from quorum import LONG, SHORT, Want, rule
 from quorum.agents.desk import Desk
 from quorum.agents.skipping import skip_ticks
-from quorum.agents.step import see
+from quorum.agents.step import on_market_data
 from quorum.market.bars import Candle
 from quorum.market.frame import QUOTE, TRADE, Frame, Row
 from quorum.replay import engine
@@ -83,10 +83,10 @@ def test_deciding_on_every_tick_changes_no_fill(follow: str, monkeypatch: pytest
     usual = replayed(book, by_volume, frame).fills()
 
     def always(desk: Desk, row: Row) -> Sequence[Candle]:
-        closed = see(desk, row)
+        closed = on_market_data(desk, row)
         desk.touch(desk.listed[row[1]])
         return closed
 
-    monkeypatch.setattr(engine, "see", always)
+    monkeypatch.setattr(engine, "on_market_data", always)
     assert replayed(book, by_volume, frame).fills() == usual
     assert len(usual) > 20

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.breakers.windows import SLOTS, highest, remember
-from quorum.agents.state.trading import Peaks
+from quorum.agents.state.breakers import Peaks
 
 
 @given(st.lists(st.tuples(st.sampled_from([-9, 0, 1, 7, SLOTS, SLOTS + 1]), st.floats(-5, 5))))

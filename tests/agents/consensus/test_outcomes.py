@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from quorum.agents.consensus.outcomes import MAX_HORIZON_NS
 from quorum.agents.settings import continued
+from quorum.agents.state.consensus import OutcomesState
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.voting import OutcomesState
 from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.settings import started
-from quorum.agents.step import see, step
+from quorum.agents.step import on_market_data, step
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
 from quorum.market.frame import Frame
@@ -95,7 +95,7 @@ def test_bulk_equals_single_across_a_restart() -> None:
             saved, single = single.snapshot(), started(prompted())
             single.restore(saved)
     for row in Frame.of_events(ticks, (BTC, ETH)).rows(0, len(ticks)):
-        see(bulk, row)
+        on_market_data(bulk, row)
     assert bulk.voting == single.voting
 
 

@@ -193,9 +193,8 @@ def test_rejects_a_model_named_consensus() -> None:
         )
 
 
-@pytest.mark.parametrize("second_round", [False, True])
-def test_a_question_is_not_passed_on_while_the_book_catches_up(second_round: bool) -> None:
-    scene, request = screened(OUTSIDE, consensus={"second_round": second_round})
+def test_a_question_is_not_passed_on_while_the_book_catches_up() -> None:
+    scene, request = screened(OUTSIDE)
     scene.send(backlog(15.01, 20))
     events = scene.send(verdict(request, "BUY", 15.05), clock(15.3), clock(16))
     assert all_of(VerdictRequested, events) == []

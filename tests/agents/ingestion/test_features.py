@@ -24,8 +24,8 @@ from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_TRADES
 from quorum.agents.ingestion.text_window import MAX_TEXTS
 from quorum.agents.settings import started
-from quorum.agents.state import trading
-from quorum.agents.step import see, step
+from quorum.agents.state import ingestion
+from quorum.agents.step import on_market_data, step
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -61,19 +61,19 @@ def desk_after(*events: Event) -> Desk:
     return desk
 
 
-def market_after(*events: Event) -> trading.Market:
+def market_after(*events: Event) -> ingestion.Market:
     """Return what is known of the first instrument after the given events."""
     return desk_after(*events).listed[0].market
 
 
-def shown(market: trading.Market) -> PricePart:
+def shown(market: ingestion.Market) -> PricePart:
     """Return what a question shows of a market."""
     desk = started(BOOK)
     desk.listed[0].market = market
     return _price(desk, desk.listed[0])
 
 
-def indicators(market: trading.Market) -> list[float]:
+def indicators(market: ingestion.Market) -> list[float]:
     """Return what depends only on closed bars."""
     names = [each.name for each in dataclasses.fields(market)]
     values = [getattr(market, name) for name in names[names.index("close") : names.index("peak") + 1]]
@@ -179,7 +179,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
     desk = started(replace(market.book(), features=BOOK.features))
     host, [holding] = Host(desk, strategy=note), desk.listed
     for each in market.frame().rows():
-        host.answer([(holding, closed) for closed in see(desk, each)], desk.now, lambda _: None)
+        host.answer([(holding, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
         price = _price(desk, holding)
         assert price.bars <= ATR or seen[-1] == [price.ema_fast, price.ema_slow, price.rsi, price.atr]
     assert len(seen) == holding.market.bars - ATR > 2 * ATR
@@ -253,7 +253,7 @@ def test_late_and_repeated_bars_are_ignored(history: Bars, seed: int) -> None:
         sent += [event, *random.choices(events[: i + 1], k=random.randrange(3))]
     market, plain = market_after(*sent), market_after(*events)
     assert dataclasses.replace(market, priced_at=plain.priced_at) == plain
-    assert bool(desk_after(*sent).closed) == (sent.index(sent[-1]) == len(sent) - 1)
+    assert bool(desk_after(*sent).closed_bars) == (sent.index(sent[-1]) == len(sent) - 1)
 
 
 def test_a_late_bar_does_not_overwrite_a_newer_price() -> None:
@@ -301,7 +301,7 @@ def test_last_id_works_after_frames_with_and_without_stored_ids() -> None:
     ]
     for frame in frames:
         for row in frame.rows():
-            see(desk, row)
+            on_market_data(desk, row)
     assert last_id(desk, 0) == frames[1].id(1)
     assert last_id(desk, 1) == "theirs too"
 

@@ -9,8 +9,8 @@ from unittest.mock import ANY
 
 import pytest
 
-from quorum.agents.orders.answers import MAX_ENDED
-from quorum.agents.state.trading import Orders
+from quorum.agents.orders.execution_reports import MAX_ENDED
+from quorum.agents.state.orders import Orders
 from quorum.ledger.order_states import TRANSITIONS, Status
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged

@@ -318,7 +318,7 @@ def test_an_invalid_limit_changes_nothing_and_raises_an_alert(changes: dict[str,
     assert alert.severity == "warning"
     assert named in alert.text
     assert scene.desk.limits == scene.desk.book.risk
-    assert scene.desk.breakers.changed_limits == {}
+    assert scene.desk.changed_limits == {}
     assert len(scene.desk.snapshot()) - len(before) < 1_100, "only its id is remembered, as seen and as the last cause"
 
 

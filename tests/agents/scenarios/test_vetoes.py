@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.agents.state.voting import voting_setup
+from quorum.agents.state.consensus import voting_setup
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values

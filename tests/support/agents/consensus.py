@@ -7,8 +7,8 @@ from typing import Any, Literal
 
 from quorum.agents.settings import started
 from quorum.agents.state.accuracy import Accuracy
+from quorum.agents.state.consensus import OutcomesState
 from quorum.agents.state.seen import SeenEntries
-from quorum.agents.state.voting import OutcomesState
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached

@@ -5,8 +5,8 @@ from __future__ import annotations
 from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 
+from quorum.agents.delivery import deliver_all
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.record import record_votes
 from quorum.agents.settings import continued
 from quorum.agents.step import begin, step
 from quorum.ledger.money import CONTEXT, exact
@@ -38,10 +38,10 @@ def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
     """Apply a journal record. The result of a vote stands for the question and the verdicts that lead to it."""
     if not isinstance(entry, ConsensusReached | ConsensusFailed):
         return step(desk, entry)
-    desk.events, desk.closed = [], ()
+    desk.events, desk.closed_bars = [], ()
     with localcontext(CONTEXT):
         begin(desk, entry)
-        record_votes(desk, [entry])
+        deliver_all(desk, [entry])
     desk.touch_postponed()
     return desk.events
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.state.trading import Order
+from quorum.agents.state.orders import Order
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested, OrderRole
 from quorum.schemas.events.operations import AlertRaised

@@ -105,7 +105,7 @@ class Scene:
         self.journal.append(entry)
         self.emitted += events
         if type(entry) in MARKET_EVENTS:
-            self._closed += [(self.desk.holdings[entry.key], each) for each in self.desk.closed]
+            self._closed += [(self.desk.holdings[entry.key], each) for each in self.desk.closed_bars]
         else:
             for answer in list(self.host.follow(entry, events)):
                 self._journal(answer)

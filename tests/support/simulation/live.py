@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.commands.dispatch import is_allowed
+from quorum.agents.commands.agent import is_allowed
 from quorum.agents.running import RunningBook
 from quorum.agents.step import begin
 from quorum.market.frame import Frame

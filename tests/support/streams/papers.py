@@ -8,7 +8,7 @@ from typing import NamedTuple, cast
 import msgspec
 
 from quorum.agents.desk import Desk
-from quorum.agents.step import see
+from quorum.agents.step import on_market_data
 from quorum.connectors.voters import offline_voters
 from quorum.market.frame import Frame
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -51,7 +51,7 @@ class LiveOrder(Engine):
                 self._push(self.exchange.on_row(frame, i))
             else:
                 self.exchange.absorb(frame, i, i + 1)
-            self._closed += [(self.desk.listed[row[1]], bar) for bar in see(self.desk, row)]
+            self._closed += [(self.desk.listed[row[1]], bar) for bar in on_market_data(self.desk, row)]
 
     def _finish(self) -> None:
         """Leave pending work pending: the journal ends with the last row."""

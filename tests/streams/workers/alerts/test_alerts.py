@@ -16,9 +16,9 @@ from confluent_kafka import KafkaException
 from msgspec.structs import replace
 
 from quorum.agents.breakers import board, strategy
-from quorum.agents.commands.dispatch import COMMANDS
+from quorum.agents.commands.agent import COMMANDS
+from quorum.agents.delivery import deliver
 from quorum.agents.desk import Desk
-from quorum.agents.record import record
 from quorum.agents.step import begin
 from quorum.connectors.alerts.message import REPEAT, Message
 from quorum.connectors.alerts.routes import Routes
@@ -283,17 +283,17 @@ def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
 def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
     def pay_too_late(desk: Desk) -> None:
         desk.accounts.payments.forgotten_at = full(FundingPaid).occurred_at
-        record(desk, replace(full(FundingPaid), id=text, key=desk.instruments[0]))
+        deliver(desk, replace(full(FundingPaid), id=text, key=desk.instruments[0]))
 
     assert kinds_of(*emitted(board.trip, "rolling_loss", 5.2)) == ["loss"]
     assert kinds_of(*emitted(board.trip, "data_gap", 61)) == ["stale-data"]
     for halts in False, True:
         difference = replace(full(DifferenceFound), text=text, advice=text, halts=halts)
-        assert kinds_of(*emitted(record, difference)) == ["invariant"]
+        assert kinds_of(*emitted(deliver, difference)) == ["invariant"]
     assert kinds_of(*emitted(board.halt, BOOK.name, text)) == ["invariant"]
-    assert kinds_of(*emitted(record, replace(full(OrderFilled), key=text))) == ["invariant"]
+    assert kinds_of(*emitted(deliver, replace(full(OrderFilled), key=text))) == ["invariant"]
     assert kinds_of(*emitted(pay_too_late)) == ["invariant"]
-    assert kinds_of(*emitted(record, replace(full(StrategyFailed), file=text, error=text))) == ["rule"]
+    assert kinds_of(*emitted(deliver, replace(full(StrategyFailed), file=text, error=text))) == ["rule"]
 
 
 def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
@@ -412,7 +412,7 @@ def test_a_difference_from_the_venue_is_one_alert_until_the_book_is_resumed() ->
         )
         return world.run(seconds)
 
-    found = emitted(record, replace(full(DifferenceFound), seq=1))
+    found = emitted(deliver, replace(full(DifferenceFound), seq=1))
     assert world.deliver(*found) == ["[critical] an invariant is violated"]
     assert report_for(100, problem="they differ", has_difference=True) == []
     assert report_for(100, problem="timed out") == ["[critical] orders do not reach the venue"]

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents import accounts
+from quorum.agents.accounts import agent as accounts
 from quorum.reports.projection import Projection
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
 from quorum.agents.desk import Desk
-from quorum.agents.step import see, step
+from quorum.agents.step import on_market_data, step
 from quorum.connectors.files.calendars import with_calendars
 from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.backtest import Backtest, Data
@@ -67,7 +67,7 @@ class Replayed:
         events: list[Event] = []
         for n, entry in enumerate(self.entries):
             while desk.seq < entry.seq - 1:
-                see(desk, next(rows))
+                on_market_data(desk, next(rows))
             if n % restart_every == 0:
                 saved, desk = desk.snapshot(), Desk(self.book)
                 desk.restore(saved)

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.executor.messages import Request
+from quorum.agents.state.orders import Order
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.state.trading import Order
 from quorum.agents.step import step
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event
@@ -137,7 +137,7 @@ class World:
         self._seq += 1
         at = self.engine.clock() - age_ns
         self.record(kind(id=f"input-{self._seq}", key=key, occurred_at=at, observed_at=at, **fields))
-        if closed := [(self.desk.holdings[key], bar) for bar in self.desk.closed]:
+        if closed := [(self.desk.holdings[key], bar) for bar in self.desk.closed_bars]:
             self._host.answer(closed, at, self.record)
         self._decide(at)
 

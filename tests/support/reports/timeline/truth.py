@@ -33,7 +33,7 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     asked = {permit.id for each in desk.listed for permit in awaiting_person(each)}
     assert {each.id for each in state.confirmations} == asked
     assert (state.halt is not None) == any(each.source == "operator" for each in breakers.constraints.values())
-    assert state.changed_limits == breakers.changed_limits
+    assert state.changed_limits == desk.changed_limits
     assert [each.signal for each in state.instruments] == [
         x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.listed
     ]

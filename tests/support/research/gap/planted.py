@@ -107,7 +107,7 @@ class Played:
         assert desk
         if self._host is None or desk is not before:
             self._host = self._host.continued(desk) if self._host else Host(desk)
-        self._closed += [(desk.holdings[entry.key], bar) for bar in desk.closed]
+        self._closed += [(desk.holdings[entry.key], bar) for bar in desk.closed_bars]
         self._push(self._host.follow(entry, events))
         if isinstance(entry, ClockTicked):
             self._tick_at = NEVER

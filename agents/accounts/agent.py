@@ -1,4 +1,8 @@
-"""Keeps the accounts: cash, positions at average cost, realized PnL and fees. All amounts are exact decimals.
+"""The accounts agent keeps cash, positions at average cost, realized PnL and fees. All amounts are exact decimals.
+
+Receives:  fills, funding payments, adjustments of a position, and corporate actions.
+Owns:      `state/accounts.py`, and each instrument's position.
+Emits:     `PositionChanged` and `EquityMarked`.
 
 In each currency, cash equals starting cash + realized PnL - fees - the cost of the open positions, to the last digit.
 A position that was bought with exchanged cash has its cost in the book's currency; see docs/reference/currencies.md.
@@ -10,12 +14,13 @@ from decimal import Context, Decimal
 from typing import Any
 
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Balance, Purchase
+from quorum.agents.state.accounts import Balance, Purchase
 from quorum.ledger.corporate_actions import book_action
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.ledger.position import change_position
 from quorum.ledger.rates import converted
 from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import Booked, EquityMarked, PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled
@@ -79,7 +84,7 @@ def _settle(
         accounts.cash -= paid + fee
     accounts.realised += realised
     accounts.fees += fee
-    desk.active[holding.name] = None
+    desk.activate(holding)
     request_mark(desk)
     units = position.quantity * holding.instrument.multiplier
     changed = desk.emit(
@@ -164,7 +169,25 @@ def request_mark(desk: Desk) -> None:
         desk.wake(accounts.mark_at)
 
 
-def mark_equity(desk: Desk) -> None:
+def on_timer(desk: Desk) -> bool:
+    """Mark equity if that is due, and return whether it was."""
+    is_due = desk.now >= next_mark_at(desk)
+    if is_due:
+        _mark_equity(desk)
+    return is_due
+
+
+def on_settings(desk: Desk, old: Book) -> None:
+    """Deposit or withdraw the difference in the setting `cash`, and mark equity at the new interval."""
+    accounts = desk.accounts
+    accounts.cash += desk.book.cash - old.cash
+    accounts.balances = dict.fromkeys(desk.rates.foreign.values(), Balance()) | accounts.balances
+    if old.mark_every_min != desk.book.mark_every_min:
+        accounts.mark_at = 0
+        accounts.wants_mark = True
+
+
+def _mark_equity(desk: Desk) -> None:
     """Publish the account's equity. The very first call publishes nothing."""
     accounts, every = desk.accounts, desk.book.mark_every_min * NS_PER_MIN
     if accounts.mark_at:

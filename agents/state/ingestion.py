@@ -1,12 +1,82 @@
-"""The state of the filters on news and tweets, and the recent items that have passed them."""
+"""What ingestion knows: the latest prices, the built-in indicators, and the recent news items and tweets."""
 
 from __future__ import annotations
 
+import dataclasses
 from typing import NamedTuple
 
 import msgspec
 
 from quorum.agents.text.gist import Gist
+from quorum.market.bars import Candle
+from quorum.market.frame import Row
+
+
+@dataclasses.dataclass(slots=True)
+class Market:
+    """An instrument's latest prices and built-in indicators.
+
+    It is a plain class, which is faster to update than a `Struct`.
+    """
+
+    price: float = 0.0
+    price_before: float = 0.0
+    priced_at: int = 0
+    """When the last price occurred at its source."""
+    seen_at: int = 0
+    """When it was observed."""
+    bar_delay: int = 0
+    """How long after its end the bar with that price was observed; 0 if the price is a tick's."""
+    bars: int = 0
+    """Number of bars that have closed."""
+    closed_until: int = 0
+    """End of the last one, in s."""
+    closed_at: int = 0
+    """When its close occurred. For a daily bar, that is the end of the session and not of the date."""
+    forming: Candle | None = None
+    parts_until: int = 0
+    """End of the last shorter bar that has become a part of one, in s."""
+    source: int = 0
+    """What its bars are built from; see `ingestion.bars`."""
+    row: Row | None = None
+    """The last market event."""
+    quote: Row | None = None
+    """The last quote, however old."""
+    close: float = 0.0
+    """Of the last bar."""
+    close_before: float = 0.0
+    swing_from: float = 0.0
+    """The close before the present run of `Desk.bars_per_day` bars. `swing_high` and `swing_low` span that run."""
+    swing_high: float = 0.0
+    swing_low: float = 0.0
+    swing_before: tuple[float, float, float, float] = (0.0, 0.0, 0.0, 0.0)
+    """The first price, the high, the low and the last close of the run before."""
+    atr: float = 0.0
+    """This and the other indicators down to `peak` are kept only if `Desk.measures_bars`."""
+    variance: float = 0.0
+    """Of the returns per bar. `usual_variance` is averaged over far more bars."""
+    usual_variance: float = 0.0
+    ema_fast: float = 0.0
+    ema_slow: float = 0.0
+    gain: float = 0.0
+    """The average rise, for the RSI. `loss` is the average fall."""
+    loss: float = 0.0
+    anchor: float = 0.0
+    """The close of every thirtieth bar. `anchor_before` is the one before, so it is 30 to 60 bars old."""
+    anchor_before: float = 0.0
+    peak: float = 0.0
+    """The highest close."""
+    spread: float | None = None
+    """For a future: how much more the next contract cost when both last had a price at the same time."""
+    actions: dict[str, int] = dataclasses.field(default_factory=dict)
+    """Time of the last corporate action of each kind."""
+    adjusted_until: int = 0
+    """Time up to which the history that preceded its first price includes corporate actions; 0 without one."""
+
+    @property
+    def move(self) -> float:
+        """The return of the last bar."""
+        return (self.close - self.close_before) / abs(self.close_before) if self.close_before else 0.0
 
 
 class ComparedText(msgspec.Struct, kw_only=True):

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.restating import split_trigger
-from quorum.agents.state.trading import Backoff, Lot, Order, Refused, Trigger
+from quorum.agents.state.goals import Trigger
+from quorum.agents.state.orders import Backoff, Lot, Order, Refused
 from quorum.ledger.corporate_actions import new_level, new_lots
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.schemas.base import NS_PER_S
@@ -20,12 +21,6 @@ MAX_ENDED = 32
 LONGEST_BACKOFF_S, LONGEST_EXIT_BACKOFF_S = 3_600, 60
 
 
-def find(holding: Holding, id: str) -> Order | None:
-    """Return an order that is working or has just ended."""
-    orders = holding.orders
-    return orders.working.get(id) or orders.protective.get(id) or (orders.ended[id][0] if id in orders.ended else None)
-
-
 def record_acceptance(desk: Desk, holding: Holding, id: str) -> None:
     """Note that the venue has taken a stop or a take-profit. The one that it replaces can then be canceled."""
     if order := holding.orders.protective.get(id):
@@ -35,33 +30,43 @@ def record_acceptance(desk: Desk, holding: Holding, id: str) -> None:
 
 
 def record_end(desk: Desk, holding: Holding, id: str, reason: str) -> Order | None:
-    """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before.
-
-    If the book did not ask for that, the order is retried: first at once, and then with a wait that doubles each time.
-    """
+    """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before."""
     orders = holding.orders
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
     if order is None:
         return None
     desk.open_entries.pop(id, None)
+
+    # A fill may still be reported after the end, so the order and its lot are remembered for a while.
     lot = orders.lots.get(id)
     orders.ended[id] = order, lot and replace(lot, held=ZERO)
     if len(orders.ended) > MAX_ENDED:
-        del orders.ended[next(iter(orders.ended))]
+        oldest = next(iter(orders.ended))
+        del orders.ended[oldest]
+
+    # An end that the book did not expect is a refusal.
     is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
     is_priced_again = order.is_post_only and not order.terms.limit  # with the next bar
     is_complete = reason == NO_CASH and holding.held(order.terms.side)  # its rest is not retried
     if not (is_asked_for or is_priced_again or is_complete) and is_needed(holding, order):
-        kind: Refused = "move" if holding.orders.has_sibling(order) else order.terms.role
-        last, now = orders.backoffs.get(kind), desk.now
-        if last is None or order.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:
-            orders.backoffs[kind] = Backoff(1, desk.seq, now)
-        elif order.seq > last.seq:  # orders that were working together count as one refusal
-            wait_s = min(1 << last.count, LONGEST_EXIT_BACKOFF_S if kind == "exit" else LONGEST_BACKOFF_S)
-            orders.backoffs[kind] = Backoff(last.count + 1, desk.seq, now + wait_s * NS_PER_S)
+        _back_off(desk, holding, order)
+
     if not (order.protects and order.is_canceling):
         desk.touch(holding)
     return order
+
+
+def _back_off(desk: Desk, holding: Holding, refused: Order) -> None:
+    """Set when a refused order may be sent again: first at once, and then after a wait that doubles each time."""
+    backoffs = holding.orders.backoffs
+    kind: Refused = "move" if holding.orders.has_sibling(refused) else refused.terms.role
+    last = backoffs.get(kind)
+    if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:
+        backoffs[kind] = Backoff(1, desk.seq, desk.now)
+    elif refused.seq > last.seq:  # orders that were working together count as one refusal
+        longest_s = LONGEST_EXIT_BACKOFF_S if kind == "exit" else LONGEST_BACKOFF_S
+        wait_s = min(2**last.count, longest_s)
+        backoffs[kind] = Backoff(last.count + 1, desk.seq, desk.now + wait_s * NS_PER_S)
 
 
 def is_needed(holding: Holding, order: Order) -> bool:
@@ -75,25 +80,43 @@ def is_needed(holding: Holding, order: Order) -> bool:
 
 
 def record_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None) -> None:
-    """Update an order's filled quantity after a fill, and track which entry (lot) each part of the
-    position came from.
+    """Take a booked fill from its order's open quantity, and track which entry (lot) each part of the position is from.
+
+    `order` is None if the desk does not know it, as after a liquidation.
     """
+    if order is None:
+        empty_lots(holding)
+        return
     orders = holding.orders
-    if order:
-        if order.terms.role == "entry":
-            if order.id not in orders.lots and (ended := orders.ended[order.id][1]):
-                orders.lots[order.id] = replace(ended)
-            lot = orders.lots[order.id]
-            if opened := min(fill.quantity, holding.held(lot.side)):
-                lot.held += opened
-                orders.lots[order.id] = orders.lots.pop(order.id) if lot.held == opened else lot  # by first fill
-                _fix_levels(desk, holding, lot, fill)
-        order.open, order.has_filled = max(order.open - fill.quantity, ZERO), True
-        orders.backoffs.pop(order.terms.role, None)
-        if not order.open:
-            (orders.protective if order.protects else orders.working).pop(order.id, None)
-            desk.open_entries.pop(order.id, None)
-    empty_lots(holding, order.protects if order else "")
+    if order.terms.role == "entry":
+        _fill_lot(desk, holding, fill)
+
+    order.open = max(order.open - fill.quantity, ZERO)
+    order.has_filled = True
+    orders.backoffs.pop(order.terms.role, None)
+    if not order.open:
+        orders.working.pop(order.id, None)
+        orders.protective.pop(order.id, None)
+        desk.open_entries.pop(order.id, None)
+    empty_lots(holding, first=order.protects)
+
+
+def _fill_lot(desk: Desk, holding: Holding, fill: OrderFilled) -> None:
+    """Add an entry's fill to its lot, as far as it has opened a position and not closed one on the other side."""
+    lots = holding.orders.lots
+    if fill.order not in lots:  # it has filled after its end
+        _, ended_lot = holding.orders.ended[fill.order]
+        if ended_lot:
+            lots[fill.order] = replace(ended_lot)
+    lot = lots[fill.order]
+    opened = min(fill.quantity, holding.held(lot.side))
+    if not opened:
+        return
+
+    if not lot.held:  # the lots are kept in the order of their first fills, since the oldest is closed first
+        lots[fill.order] = lots.pop(fill.order)
+    lot.held += opened
+    _fix_levels(desk, holding, lot, fill)
 
 
 def _fix_levels(desk: Desk, holding: Holding, lot: Lot, fill: OrderFilled) -> None:
@@ -114,16 +137,22 @@ def _fix_levels(desk: Desk, holding: Holding, lot: Lot, fill: OrderFilled) -> No
 
 def empty_lots(holding: Holding, first: str = "") -> None:
     """Reduce the quantities held per entry (the lots) to match a smaller position: lot `first`, and then the oldest."""
-    lots, position = holding.orders.lots, holding.position.quantity
+    lots = holding.orders.lots
+    position = holding.position.quantity
+
+    # A lot on the other side than the position holds nothing.
     surplus: Decimal = -abs(position)
     for lot in lots.values():
         if lot.side * position <= ZERO:
             lot.held = ZERO
         surplus += lot.held
-    if surplus > ZERO:
-        for entry in sorted(lots, key=lambda each: each != first):
-            taken = min(surplus, lots[entry].held)
-            surplus, lots[entry].held = surplus - taken, lots[entry].held - taken
+    if surplus <= ZERO:
+        return
+
+    for entry in sorted(lots, key=lambda each: each != first):
+        taken = min(surplus, lots[entry].held)
+        lots[entry].held -= taken
+        surplus -= taken
 
 
 def split_orders(holding: Holding, split: CorporateActionApplied) -> None:

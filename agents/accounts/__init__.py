@@ -1,0 +1,1 @@
+"""The book's cash, positions and equity, in exact decimals."""

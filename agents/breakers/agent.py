@@ -1,0 +1,236 @@
+"""The circuit-breaker agent restricts trading after losses, faults, unusual markets and failures of the models.
+
+Receives:  prices, the venue's reports, the strategy's answers and failures, verdicts, and the results of votes.
+Owns:      `state/breakers.py`: what the breakers have measured, and all restrictions, also of operators and calendars.
+Emits:     `BreakerTripped`, `BreakerReset` and `AlertRaised`.
+
+A breaker is measured in the function that learns its value. `board` then compares it with its limit and trips it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+
+from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable, venue, voters
+from quorum.agents.breakers.losses import pass_time as before_time_passes
+from quorum.agents.breakers.strategy import give_up_waiting as on_silent_strategy
+from quorum.agents.breakers.strategy import is_awaited as is_answer_awaited
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.orders.execution_reports import is_needed
+from quorum.agents.state.orders import Order
+from quorum.ledger.corporate_actions import DELISTED
+from quorum.ledger.money import ZERO
+from quorum.ledger.order_states import NOT_RESTING, TOO_SMALL_ALONE
+from quorum.market.bars import Candle
+from quorum.market.frame import Row
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BacklogFound
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
+from quorum.schemas.events.execution import (
+    Booking,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+)
+from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
+from quorum.schemas.events.targets import HaltRequested, StrategyFailed, StrategyWarned, TargetsStated
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+
+__all__ = [
+    "allows_booking",
+    "before_time_passes",
+    "check_accounts",
+    "is_answer_awaited",
+    "on_decision",
+    "on_event",
+    "on_fill",
+    "on_instrument_settings",
+    "on_market_data",
+    "on_order_end",
+    "on_position",
+    "on_round_trip",
+    "on_settings",
+    "on_silent_strategy",
+    "on_split",
+    "on_timer",
+]
+
+
+def on_market_data(
+    desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle], price_before: float, close_before: float
+) -> None:
+    """Measure the loss and the price move that a market event brings, and expect the strategy's answer to a new bar."""
+    if desk.watches_losses:
+        losses.follow_price(desk, holding, price_before)
+    if desk.watches_prices:
+        markets.measure_row(desk, holding, row, close_before)
+    if desk.awaits_answers and closed:
+        strategy.expect_answer(desk, holding)
+
+
+def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case for each kind of event
+    """Measure whatever an event says about the strategy, the models or the venue."""
+    holding = desk.holdings.get(event.key)
+    match event:
+        case TargetsStated():
+            strategy.note_answer(desk)
+        case StrategyFailed():
+            strategy.record_failure(desk, event)
+        case StrategyWarned():
+            desk.alert("warning", event.text)
+        case HaltRequested():
+            strategy.record_halt(desk, event)
+        case BacklogFound():
+            strategy.catch_up(desk, event)
+
+        case VerdictGiven() | VerdictFailed() if desk.has_voters:
+            voters.count_verdict(desk, event)
+        case ConsensusReached() | ConsensusFailed():
+            voters.count_vote(desk, event)
+
+        case OrderAccepted() if holding and event.order in holding.orders.ended:
+            faults.report_stray_answer(desk, event, event.order)
+        case OrderAccepted() if holding:
+            board.count_rate(desk, "rejected_orders", is_bad=False)
+        case DifferenceFound():
+            faults.record_difference(desk, event)
+        case OtherHoldingChanged() if holding:
+            faults.record_owners_trade(desk, holding, event)
+        case CorporateActionApplied() if holding:
+            markets.restate_moves(holding, event.factor)
+            if event.action == "delisting":
+                timetable.keep_flat(holding, DELISTED)
+
+
+def on_timer(desk: Desk) -> None:
+    """Trip the book-wide breakers whose limits were exceeded in this moment, and reset those whose time is up."""
+    if desk.breakers.breaches:
+        board.trip_breached(desk)
+    if desk.watches_losses:
+        losses.check_equity(desk)  # before the resets, or yesterday's loss would trip its breaker again
+    if desk.breakers.constraints:
+        board.reset_expired(desk)
+        if desk.watches_losses:
+            losses.check_equity(desk)  # a loss may have outlasted its cooldown
+
+
+def on_decision(desk: Desk, holding: Holding) -> None:
+    """Update the restrictions on one instrument: those of its calendar and expiry, and its own circuit breakers."""
+    if holding.has_timetable:
+        timetable.follow_timetable(desk, holding)
+    if holding.doubted_fills:
+        faults.check_doubted_fills(desk, holding)
+    if limit_s := desk.book.breakers.max_data_gap_s:
+        markets.measure_silence(desk, holding, limit_s)
+
+    if holding.breaches:
+        board.trip_breached(desk, holding)
+    if holding.constraints:
+        board.reset_expired(desk, holding)
+
+
+# Fills and other reports of the venue
+
+
+def allows_booking(desk: Desk, event: Booking) -> bool:
+    """Return whether a fill or a payment belongs in the accounts. If it does not, halt the book and say why."""
+    holding = desk.holdings.get(event.key)
+    problem = faults.unbookable(desk, holding, event) if holding else "the book does not trade that"
+    if problem:
+        board.halt(desk, event.key, f"{event.id} was not booked, because {problem}")
+    return not problem
+
+
+def on_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None) -> None:
+    """Compare a fill with its order and with the market, before it is booked. `order` is None if it is unknown."""
+    if problem := faults.wrong_fill(holding, fill, order):
+        board.halt(desk, holding.name, problem)
+    elif desk.began_at and fill.occurred_at < holding.market.actions.get("split", 0):
+        board.halt(desk, holding.name, "a fill in old shares was reported after its split; compare the position")
+    elif order:
+        faults.doubt_price(holding, fill, order)
+        venue.measure_slippage(desk, holding, order, fill)
+
+    if fill.order in holding.orders.ended:
+        text = f"{holding.name}: an order has filled after its end. The fill is booked, and any surplus is closed"
+        desk.alert("critical", text, holding.name, "invariant")
+
+
+def on_position(desk: Desk, holding: Holding, booked: Booking, before: Decimal) -> None:
+    """Look at a position after a fill, a payment or an adjustment was booked. `before` is its earlier quantity."""
+    after = holding.position.quantity
+    if isinstance(booked, OrderFilled):
+        if desk.watches_losses:
+            losses.follow_fill(holding, booked)
+    elif after and after * before <= ZERO:
+        board.halt(desk, holding.name, f"an adjustment has turned a position of {before} into {after}")
+
+
+def on_round_trip(desk: Desk, pnl: Decimal) -> None:
+    """Count a closed trade towards the breaker on losing streaks."""
+    board.count_streak(desk, "losing_streak", is_bad=pnl < ZERO)
+
+
+def on_order_end(
+    desk: Desk, holding: Holding, event: OrderCanceled | OrderRejected | OrderExpired, order: Order | None
+) -> None:
+    """Count a rejection, and alert if an entry was missed or a stop is lost. `order` is None if it had ended before."""
+    if order is None:
+        faults.report_stray_answer(desk, event, event.order)
+        return
+
+    # A post-only order is expected to be refused whenever it would trade at once.
+    is_rejection = isinstance(event, OrderRejected) and event.reason != NOT_RESTING and not order.is_post_only
+    if is_rejection and is_needed(holding, order):
+        board.count_rate(desk, "rejected_orders", is_bad=True)
+    if holding.orders.backoffs:
+        faults.report_refusal(desk, holding, order, is_rejection=is_rejection)
+
+    reason = event.reason if isinstance(event, OrderCanceled) else ""
+    if order.terms.role == "entry":
+        text = faults.missed_entry(desk, holding, order, reason, has_expired=isinstance(event, OrderExpired))
+        if text:
+            desk.alert("warning", f"{holding.name}: {text}", holding.name)
+
+    # A stop that was too small for the venue has triggered, and an exit takes its place.
+    problem = faults.lost_stop(holding, order)
+    if problem and reason != TOO_SMALL_ALONE:
+        board.halt(desk, holding.name, problem)
+
+
+def on_split(desk: Desk, holding: Holding, split: CorporateActionTaken) -> None:
+    """Halt the book if it learns of a split only after a price in new shares, since it may have acted on that price."""
+    if holding.market.priced_at > split.occurred_at:
+        board.halt(desk, holding.name, "its split was reported after its first new price; compare the position")
+
+
+def check_accounts(desk: Desk) -> None:
+    """Halt the book if its cash and positions do not add up to its fills."""
+    if "invariant" in desk.breakers.constraints:
+        return
+    if problem := faults.unbalanced(desk):
+        board.halt(desk, desk.book.name, problem)
+
+
+# New settings
+
+
+def on_settings(desk: Desk, old: Book) -> None:
+    """Forget the counts of breakers that are now off, and move the baselines of losses. An open breaker stays open."""
+    state = desk.breakers
+    settings = desk.book.breakers
+    state.samples = {name: each for name, each in state.samples.items() if settings.limit(name)}
+    state.streaks = {name: each for name, each in state.streaks.items() if settings.limit(name)}
+    losses.adapt(desk, old)
+
+
+def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+    """Lift the restrictions of an instrument's old timetable, and restart its window of fast moves if that changes."""
+    timetable.adapt(desk, holding)
+    if not old.breakers.max_move_pct or old.breakers.move_window_min != desk.book.breakers.move_window_min:
+        markets.forget_moves(holding)

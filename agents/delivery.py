@@ -1,0 +1,226 @@
+"""Delivers each input to the stages that it concerns. They only change their state; `step.decide` places the orders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from quorum.agents import rolls
+from quorum.agents.accounts import agent as accounts
+from quorum.agents.breakers import agent as breakers
+from quorum.agents.commands import agent as commands
+from quorum.agents.consensus import agent as consensus
+from quorum.agents.desk import Desk
+from quorum.agents.goals import agent as goals
+from quorum.agents.ingestion import agent as ingestion
+from quorum.agents.memory import agent as memory
+from quorum.agents.orders import agent as orders
+from quorum.agents.risk import agent as risk
+from quorum.agents.rollout import agent as rollout
+from quorum.ledger.money import ZERO
+from quorum.ledger.position import sign
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import (
+    AnalysisRequested,
+    BacklogFound,
+    Command,
+    HistoryGiven,
+    TextAccepted,
+    TextRejected,
+)
+from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, NewsVetted
+from quorum.schemas.events.documents import PassagesRetrieved
+from quorum.schemas.events.execution import (
+    Booking,
+    FundingPaid,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    PositionAdjusted,
+)
+from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
+from quorum.schemas.events.rollout import DemotionRequested, ModelStageChanged, PromotionRequested
+from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyFailed, StrategyWarned, TargetsStated
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+
+Recipient = Callable[[Desk, Any], Iterable[Event] | None]
+"""Takes an event. It returns those of its own events that other stages must see, such as the result of a vote."""
+
+
+def deliver(desk: Desk, event: Event) -> None:
+    """Pass an event to its `RECIPIENTS` in turn. What one returns is delivered before the next is called."""
+    if isinstance(event, Command) and not commands.is_allowed(desk, event):
+        return
+    for recipient in RECIPIENTS.get(type(event), ()):
+        if results := recipient(desk, event):
+            deliver_all(desk, results)
+
+
+def deliver_all(desk: Desk, events: Iterable[Event]) -> None:
+    """Deliver several events, one after the other."""
+    for event in events:
+        deliver(desk, event)
+
+
+# The inputs on which one stage needs the result of another
+
+
+def follow_targets(desk: Desk, event: TargetsStated) -> None:
+    """Make the strategy's targets the positions to trade towards. Invalid or outdated targets change nothing."""
+    if not goals.accepts(desk, event):
+        return
+
+    # A portfolio keeps its proportions, so the limits scale all its weights by one factor.
+    equity = max(desk.equity(), ZERO)
+    scale = 1.0
+    if event.unit == "weight":
+        weights = {target.instrument: leg.size for target in event.targets for leg in target.legs if leg.size}
+        scale = risk.scale_weights(desk, weights, event.id, equity)
+
+    goals.on_targets(desk, event, scale, equity)
+    breakers.on_event(desk, event)
+    desk.touch_postponed()
+
+
+def follow_consensus(desk: Desk, vote: ConsensusReached) -> None:
+    """Make the result of a vote a signal on one instrument, or the weights of the whole portfolio."""
+    if vote.weights is None:
+        goals.on_event(desk, vote)
+        return
+    weights = goals.voted_weights(desk, vote)
+    scale = risk.scale_weights(desk, weights, vote.id, desk.equity())
+    goals.on_weights(desk, vote, weights, scale)
+
+
+def follow_booking(desk: Desk, event: Booking) -> None:
+    """Book a fill, a payment or an adjustment unless it is a duplicate, and update the orders and the goal."""
+    if accounts.is_repeated(desk, event) or not breakers.allows_booking(desk, event):
+        return
+    holding = desk.holdings[event.key]
+    before = holding.position.quantity
+    desk.priced_seq = desk.seq
+
+    if isinstance(event, OrderFilled):
+        order = holding.orders.find(event.order)
+        breakers.on_fill(desk, holding, event, order)  # before it is booked, to compare it with what was open
+        pnl = accounts.book(desk, holding, event)
+        breakers.on_position(desk, holding, event, before)
+        orders.on_fill(desk, holding, event, order)
+        goals.on_fill(desk, holding, event, order, before)
+    else:
+        pnl = accounts.book(desk, holding, event)
+        breakers.on_position(desk, holding, event, before)
+        if before and holding.position.quantity != before:
+            orders.on_adjustment(holding)
+            goals.on_adjustment(desk, holding, before)
+
+    # There is a PnL only if a round trip has ended.
+    if pnl is not None:
+        breakers.on_round_trip(desk, pnl)
+        memory.on_round_trip(desk, holding, sign(before), pnl)
+    if desk.keeps_trades:
+        memory.on_event(desk, event)
+    if holding.instrument.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
+        rolls.roll(desk, holding)
+
+    # A fill that only reaches a plain goal needs no decision of its own. It may still free headroom for others.
+    if isinstance(event, OrderFilled) and orders.is_at_rest(desk, holding):
+        orders.forget_closed_lots(desk, holding)
+    else:
+        desk.touch(holding)
+    desk.touch_waiting()
+
+
+def follow_order_end(desk: Desk, event: OrderCanceled | OrderRejected | OrderExpired) -> None:
+    """Record that an order has ended. If its quantity is still wanted, a new order is placed at the next decision."""
+    holding = desk.holdings.get(event.key)
+    if holding is None:
+        return
+    reason = event.reason if isinstance(event, OrderCanceled) else ""
+    order = orders.on_order_end(desk, holding, event.order, reason)
+    breakers.on_order_end(desk, holding, event, order)
+    if order is None:
+        return
+
+    goals.on_order_end(desk, holding, order, reason)
+    if not order.protects:
+        desk.touch_waiting()
+
+
+def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
+    """Apply a split, a dividend or a delisting to an instrument's prices, position, goal and orders.
+
+    They all change at once, so that no circuit breaker mistakes the action for a price move or a loss.
+    """
+    holding = desk.holdings.get(event.key)
+    if holding is None:
+        return
+    last_split = holding.market.actions.get("split")
+    action = ingestion.on_corporate_action(desk, holding, event)
+    if holding.market.actions.get("split") != last_split:
+        breakers.on_split(desk, holding, event)
+    if action is None:
+        return
+
+    pnl = accounts.book_corporate_action(desk, holding, action)
+    if pnl is not None:  # a delisting has ended the round trip
+        memory.on_round_trip(desk, holding, sign(action.held), pnl)
+    deliver(desk, action)
+    desk.priced_seq = desk.seq
+    desk.touch(holding)
+    desk.touch_waiting()
+
+
+RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {
+    # From feeds
+    TweetPosted: (ingestion.on_event,),
+    NewsPublished: (ingestion.on_event,),
+    SeriesPublished: (consensus.on_event,),
+    FundingSettled: (consensus.on_event,),
+    CorporateActionTaken: (follow_corporate_action,),
+    BacklogFound: (breakers.on_event,),
+    HistoryGiven: (ingestion.on_event, consensus.on_event),
+    # From the models
+    PassagesRetrieved: (consensus.on_event,),
+    VerdictGiven: (breakers.on_event, consensus.on_event),
+    VerdictFailed: (breakers.on_event, consensus.on_event),
+    # From the strategy and the user's risk file
+    TargetsStated: (follow_targets,),
+    StrategyFailed: (breakers.on_event,),
+    StrategyWarned: (breakers.on_event,),
+    HaltRequested: (breakers.on_event,),
+    EntryChecked: (risk.on_event,),
+    # From the venue
+    OrderAccepted: (orders.on_event, breakers.on_event),
+    OrderFilled: (follow_booking,),
+    FundingPaid: (follow_booking,),
+    PositionAdjusted: (follow_booking,),
+    OrderCanceled: (follow_order_end,),
+    OrderRejected: (follow_order_end,),
+    OrderExpired: (follow_order_end,),
+    DifferenceFound: (breakers.on_event,),
+    OtherHoldingChanged: (breakers.on_event,),
+    # From operators
+    **{kind: (follow,) for kind, follow in commands.COMMANDS.items()},
+    TextAccepted: (ingestion.on_event,),
+    TextRejected: (ingestion.on_event,),
+    AnalysisRequested: (consensus.on_event,),
+    PromotionRequested: (rollout.on_event,),
+    DemotionRequested: (rollout.on_event,),
+    ReviewRequested: (memory.on_event,),
+    LessonApproved: (memory.on_event,),
+    LessonDismissed: (memory.on_event,),
+    # From one stage to others
+    NewsVetted: (consensus.on_event,),
+    ConsensusReached: (breakers.on_event, consensus.on_event, follow_consensus),
+    ConsensusFailed: (breakers.on_event, goals.on_event),
+    ModelStageChanged: (goals.on_event, consensus.on_event),
+    CorporateActionApplied: (consensus.on_event, risk.on_event, breakers.on_event, orders.on_event, goals.on_event),
+}
+"""Who receives each kind of event, in this order. `running` handles the requests for new settings."""

@@ -1,0 +1,77 @@
+"""The ingestion agent turns market data into prices and bars, and raw texts into vetted news.
+
+Receives:  bars, trades, quotes, news, tweets, corporate actions, warm-up history, and an operator's review of a text.
+Owns:      `state/ingestion.py`: each instrument's prices and built-in indicators, and the recent texts.
+Emits:     `NewsVetted`, `NewsFlagged`, `NewsDiscarded` and `CorporateActionApplied`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion import indicators, texts
+from quorum.agents.ingestion.bars import candles_in
+from quorum.agents.ingestion.corporate_actions import record_action as on_corporate_action
+from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
+from quorum.agents.ingestion.prices import record_row as on_market_data
+from quorum.agents.ingestion.texts import recheck as on_timer
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import HistoryGiven, TextAccepted, TextRejected
+from quorum.schemas.events.decisions import NewsVetted
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+
+__all__ = [
+    "are_bars_due",
+    "is_moment_incomplete",
+    "on_corporate_action",
+    "on_event",
+    "on_instrument_settings",
+    "on_market_data",
+    "on_timer",
+]
+
+
+def on_event(desk: Desk, event: Event) -> Sequence[NewsVetted]:
+    """Take a text, an operator's review of one, or warm-up history. Return the texts that the voters may now read."""
+    match event:
+        case TweetPosted() | NewsPublished():
+            return texts.vet(desk, event)
+        case TextAccepted() | TextRejected():
+            return texts.review(desk, event)
+        case HistoryGiven():
+            _warm_up(desk, event)
+    return ()
+
+
+def is_moment_incomplete(desk: Desk) -> bool:
+    """Return whether a live bar of this moment, or a paper fill at its price, has yet to arrive."""
+    if not desk.live_bar[0]:  # in a backtest, nothing is late
+        return False
+    return are_bars_due(desk, desk.holdings) or (desk.watches_losses and are_fills_due(desk))
+
+
+def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+    """Forget an instrument's bars and indicators if new settings change the length of a bar."""
+    if old.features.bar_s == desk.bar_s:
+        return
+    market = holding.market
+    indicators.learn(desk, market, ())
+    market.forming = None
+    market.closed_until = 0
+    market.parts_until = 0
+    market.source = 0
+
+
+def _warm_up(desk: Desk, history: HistoryGiven) -> None:
+    """Start an instrument's indicators from past bars, unless the book has already seen as many bars, or enough."""
+    holding = desk.holdings.get(history.instrument)
+    if holding is None or history.interval_ns != desk.bar_s * NS_PER_S:
+        return
+    market = holding.market
+    if not market.seen_at:
+        market.adjusted_until = market.adjusted_until or history.adjusted_until
+    if market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
+        indicators.learn(desk, market, candles_in(history))
+        desk.touch(holding)

@@ -1,0 +1,37 @@
+"""The order intent, which `orders` passes to `risk` and gets back with an approval, all within one decision."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from msgspec import Struct
+
+from quorum.agents.desk import Holding
+from quorum.agents.state.goals import SizedLeg, Trigger
+from quorum.agents.state.orders import Terms
+from quorum.agents.state.risk import Wait
+from quorum.schemas.events.decisions import Checked, Route
+
+
+class Missing(Struct, gc=False):
+    """An entry order that a goal calls for, and that has not been placed. Risk fills in the fields with defaults."""
+
+    holding: Holding
+    leg: SizedLeg
+    terms: Terms
+    quantity: Decimal
+    stop: Trigger | None
+    take_profit: Trigger | None
+
+    limit: Decimal | None = None
+    """The limit that the book's `execution.style` gives an entry at the market."""
+    routes: tuple[Route, ...] = ()
+    """The venues that were compared, if the symbol is routed."""
+    proposal: str = ""
+    """Id of its `TradeProposed`, once there is one."""
+    max_cost: Decimal | None = None
+    """For a purchase without a loan: its share of the cash, in the book's currency."""
+    passed: list[Checked] = []
+    """The checks that it has passed so far."""
+    held_back: Wait | None = None
+    """Why its instrument was held back at the decision before."""

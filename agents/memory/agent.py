@@ -1,0 +1,40 @@
+"""The memory agent keeps the book's closed trades, and searches them for conditions under which it loses.
+
+Receives:  fills, finished round trips, and an operator's answer to a proposed lesson. `risk` shows it each approval.
+Owns:      `state/memory.py`: the closed trades with their market conditions, and the lessons.
+Emits:     `TradeClosed`, `TradesRecalled`, `LessonProposed`, `LessonApplied` and `LessonEnded`.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.desk import Desk
+from quorum.agents.memory import lessons, trades
+from quorum.agents.memory.lessons import pass_time as on_timer
+from quorum.agents.memory.trades import close as on_round_trip
+from quorum.agents.state.memory import Memory
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
+
+__all__ = ["on_event", "on_round_trip", "on_settings", "on_timer"]
+
+
+def on_event(desk: Desk, event: Event) -> None:
+    """Take a fill that has been booked, or an operator's command about lessons."""
+    match event:
+        case OrderFilled():
+            trades.note_fill(desk, desk.holdings[event.key], event.order)
+        case ReviewRequested():
+            lessons.review_now(desk)
+        case LessonApproved():
+            lessons.approve(desk, event)
+        case LessonDismissed():
+            lessons.dismiss(desk, event)
+
+
+def on_settings(desk: Desk, old: Book) -> None:
+    """Forget the closed trades if the new settings have no use for them, and adapt the lessons."""
+    if not desk.keeps_trades:
+        desk.memory = Memory(lessons=desk.memory.lessons)
+    lessons.adapt(desk, old)

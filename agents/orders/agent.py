@@ -1,0 +1,55 @@
+"""The orders agent compares the orders that each goal calls for with those that are working, and sends the difference.
+
+Receives:  the venue's acceptances, fills, cancels and rejections; corporate actions; and risk's approvals.
+Owns:      `state/orders.py`: the working orders, and the part of the position that each entry has opened.
+Emits:     `OrderRequested` and `CancelRequested`.
+
+Stops and cancels are sent at once. An exit or an entry is first returned to `step`, which takes it through risk.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.orders import execution_reports
+from quorum.agents.orders.execution_reports import empty_lots as on_adjustment
+from quorum.agents.orders.execution_reports import record_end as on_order_end
+from quorum.agents.orders.execution_reports import record_fill as on_fill
+from quorum.agents.orders.protection import forget_closed_lots, reconcile_protection
+from quorum.agents.orders.reconciliation import is_at_rest, reconcile_entries, reconcile_exits
+from quorum.agents.orders.requests import cancel_entries, place_entry, place_exit
+from quorum.schemas.base import Event
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
+from quorum.schemas.events.execution import OrderAccepted
+
+__all__ = [
+    "cancel_entries",
+    "forget_closed_lots",
+    "is_at_rest",
+    "on_adjustment",
+    "on_event",
+    "on_fill",
+    "on_order_end",
+    "on_resume",
+    "place_entry",
+    "place_exit",
+    "reconcile_entries",
+    "reconcile_exits",
+    "reconcile_protection",
+]
+
+
+def on_event(desk: Desk, event: Event) -> None:
+    """Take the venue's acceptance of an order, or a corporate action that changes the quantities."""
+    holding = desk.holdings.get(event.key)
+    match event:
+        case OrderAccepted() if holding:
+            execution_reports.record_acceptance(desk, holding, event.order)
+        case CorporateActionApplied() if holding:
+            if event.action == "split":
+                execution_reports.split_orders(holding, event)
+            execution_reports.empty_lots(holding)
+
+
+def on_resume(holding: Holding) -> None:
+    """Forget the venue's refusals when an operator resumes the book, so that the orders are tried again at once."""
+    holding.orders.backoffs.clear()

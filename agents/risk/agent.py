@@ -1,0 +1,76 @@
+"""The risk agent decides how much of each wanted entry may be placed. It never holds back an exit.
+
+Receives:  order intents, portfolio weights, wider stops, and the answers of the user's own risk checks.
+Owns:      `state/risk.py`: why entries are held back, the pending approvals, and the count of today's orders.
+Emits:     `TradeProposed`, and then `TradeApproved` or `TradeRejected`; `ConfirmationRequested` and `CheckRequested`.
+
+An entry goes through `screen` (halts and lessons), `check` (the table in `checks.py`) and `approve` (the table in
+`limits.py`). The goal is then told the size that was approved, or that its entry was refused for good.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.risk import permits
+from quorum.agents.risk.decisions import approve_exit
+from quorum.agents.risk.entries import approve, check, log_increases, screen
+from quorum.agents.risk.permits import drop_unused_check
+from quorum.agents.risk.reviews import allows_wider_stop, oversized, scale_weights
+from quorum.agents.risk.routing import route
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
+from quorum.schemas.events.targets import EntryChecked
+
+__all__ = [
+    "allows_wider_stop",
+    "approve",
+    "approve_exit",
+    "check",
+    "drop_unused_check",
+    "end_wait",
+    "log_increases",
+    "on_decision",
+    "on_event",
+    "on_instrument_settings",
+    "on_settings",
+    "oversized",
+    "route",
+    "scale_weights",
+    "screen",
+]
+
+
+def on_event(desk: Desk, event: Event) -> None:
+    """Take the answer of the user's risk checks, or a corporate action that makes the pending questions obsolete."""
+    holding = desk.holdings.get(event.key)
+    match event:
+        case EntryChecked() if holding:
+            permits.record_check(desk, holding, event)
+        case CorporateActionApplied() if holding and event.action != "dividend":
+            permits.end_all(desk, holding, "the position has changed since")
+
+
+def on_decision(desk: Desk, holding: Holding) -> None:
+    """End an instrument's pending approvals that have timed out, or whose entries are no longer wanted."""
+    pending = holding.permits
+    if pending.confirmations or pending.checks or pending.manual:
+        permits.pass_time(desk, holding)
+
+
+def end_wait(desk: Desk, holding: Holding) -> None:
+    """Forget why an instrument's entries were held back, now that it lacks none. A postponed one still waits."""
+    if holding.name not in desk.postponed:
+        holding.wait = None
+
+
+def on_settings(desk: Desk) -> None:
+    """Stop waiting for the user's risk file, which the new settings may have replaced."""
+    desk.approvals.checking = None
+
+
+def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+    """End an instrument's pending approvals, so that nothing is approved on the old terms."""
+    permits.end_all(desk, holding, "new settings")
+    if old.features.bar_s != desk.bar_s:  # a wait counts bars
+        holding.wait = None

@@ -85,7 +85,7 @@ def follow_targets(desk: Desk, event: TargetsStated) -> None:
 
     goals.on_targets(desk, event, scale, equity)
     breakers.on_event(desk, event)
-    desk.touch_postponed()
+    desk.retry_postponed()
 
 
 def follow_consensus(desk: Desk, vote: ConsensusReached) -> None:
@@ -102,55 +102,55 @@ def follow_booking(desk: Desk, event: Booking) -> None:
     """Book a fill, a payment or an adjustment unless it is a duplicate, and update the orders and the goal."""
     if accounts.is_repeated(desk, event) or not breakers.allows_booking(desk, event):
         return
-    holding = desk.holdings[event.key]
-    before = holding.position.quantity
+    instrument = desk.instruments[event.key]
+    before = instrument.position.quantity
     desk.priced_seq = desk.seq
 
     if isinstance(event, OrderFilled):
-        order = holding.orders.find(event.order)
-        breakers.on_fill(desk, holding, event, order)  # before it is booked, to compare it with what was open
-        pnl = accounts.book(desk, holding, event)
-        breakers.on_position(desk, holding, event, before)
-        orders.on_fill(desk, holding, event, order)
-        goals.on_fill(desk, holding, event, order, before)
+        order = instrument.orders.find(event.order)
+        breakers.on_fill(desk, instrument, event, order)  # before it is booked, to compare it with what was open
+        pnl = accounts.book(desk, instrument, event)
+        breakers.on_position(desk, instrument, event, before)
+        orders.on_fill(desk, instrument, event, order)
+        goals.on_fill(desk, instrument, event, order, before)
     else:
-        pnl = accounts.book(desk, holding, event)
-        breakers.on_position(desk, holding, event, before)
-        if before and holding.position.quantity != before:
-            orders.on_adjustment(holding)
-            goals.on_adjustment(desk, holding, before)
+        pnl = accounts.book(desk, instrument, event)
+        breakers.on_position(desk, instrument, event, before)
+        if before and instrument.position.quantity != before:
+            orders.on_adjustment(instrument)
+            goals.on_adjustment(desk, instrument, before)
 
     # There is a PnL only if a round trip has ended.
     if pnl is not None:
         breakers.on_round_trip(desk, pnl)
-        memory.on_round_trip(desk, holding, sign(before), pnl)
+        memory.on_round_trip(desk, instrument, sign(before), pnl)
     if desk.keeps_trades:
         memory.on_event(desk, event)
-    if holding.instrument.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
-        rolls.roll(desk, holding)
+    if instrument.spec.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
+        rolls.roll(desk, instrument)
 
     # A fill that only reaches a plain goal needs no decision of its own. It may still free headroom for others.
-    if isinstance(event, OrderFilled) and orders.is_at_rest(desk, holding):
-        orders.forget_closed_lots(desk, holding)
+    if isinstance(event, OrderFilled) and orders.is_at_rest(desk, instrument):
+        orders.forget_closed_lots(desk, instrument)
     else:
-        desk.touch(holding)
-    desk.touch_waiting()
+        desk.mark_dirty(instrument)
+    desk.retry_waiting()
 
 
 def follow_order_end(desk: Desk, event: OrderCanceled | OrderRejected | OrderExpired) -> None:
     """Record that an order has ended. If its quantity is still wanted, a new order is placed at the next decision."""
-    holding = desk.holdings.get(event.key)
-    if holding is None:
+    instrument = desk.instruments.get(event.key)
+    if instrument is None:
         return
     reason = event.reason if isinstance(event, OrderCanceled) else ""
-    order = orders.on_order_end(desk, holding, event.order, reason)
-    breakers.on_order_end(desk, holding, event, order)
+    order = orders.on_order_end(desk, instrument, event.order, reason)
+    breakers.on_order_end(desk, instrument, event, order)
     if order is None:
         return
 
-    goals.on_order_end(desk, holding, order, reason)
+    goals.on_order_end(desk, instrument, order, reason)
     if not order.protects:
-        desk.touch_waiting()
+        desk.retry_waiting()
 
 
 def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
@@ -158,23 +158,23 @@ def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
 
     They all change at once, so that no circuit breaker mistakes the action for a price move or a loss.
     """
-    holding = desk.holdings.get(event.key)
-    if holding is None:
+    instrument = desk.instruments.get(event.key)
+    if instrument is None:
         return
-    last_split = holding.market.actions.get("split")
-    action = ingestion.on_corporate_action(desk, holding, event)
-    if holding.market.actions.get("split") != last_split:
-        breakers.on_split(desk, holding, event)
+    last_split = instrument.market.actions.get("split")
+    action = ingestion.on_corporate_action(desk, instrument, event)
+    if instrument.market.actions.get("split") != last_split:
+        breakers.on_split(desk, instrument, event)
     if action is None:
         return
 
-    pnl = accounts.book_corporate_action(desk, holding, action)
+    pnl = accounts.book_corporate_action(desk, instrument, action)
     if pnl is not None:  # a delisting has ended the round trip
-        memory.on_round_trip(desk, holding, sign(action.held), pnl)
+        memory.on_round_trip(desk, instrument, sign(action.held), pnl)
     deliver(desk, action)
     desk.priced_seq = desk.seq
-    desk.touch(holding)
-    desk.touch_waiting()
+    desk.mark_dirty(instrument)
+    desk.retry_waiting()
 
 
 RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {

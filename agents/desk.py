@@ -16,19 +16,19 @@ from quorum.agents.policy.authority import Authority
 from quorum.agents.policy.rejections import EXPIRING, NO_MEMBER
 from quorum.agents.policy.setting_changes import limits_with, permitted
 from quorum.agents.state.accounts import Accounts, Balance
-from quorum.agents.state.breakers import AwaitedAnswers, Breakers, Constraint, Peaks
+from quorum.agents.state.breakers import AwaitedAnswers, Breakers, Peaks, Restriction
 from quorum.agents.state.consensus import Voting
-from quorum.agents.state.goals import Ending, Goal, ReceivedTargets, Signal, Statement, Trade
-from quorum.agents.state.ingestion import Market, Texts
+from quorum.agents.state.goals import Goal, LatestSignals, ReceivedTargets, SignalEnd, StatedTarget, Trade
+from quorum.agents.state.ingestion import MarketState, Texts
 from quorum.agents.state.memory import Memory
 from quorum.agents.state.orders import Orders
-from quorum.agents.state.risk import Approvals, Permits, Wait
+from quorum.agents.state.risk import ApprovalCounts, HeldBack, PendingApprovals
 from quorum.agents.state.rollout import RolloutState
 from quorum.agents.state.seen import SeenEntries
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.ledger.corporate_actions import DELISTED
 from quorum.ledger.money import CONTEXT, ONE, ZERO, exact
-from quorum.ledger.position import OpenTrade, Position
+from quorum.ledger.position import BookedPosition, OpenTrade
 from quorum.ledger.rates import Rates, converted
 from quorum.market.bars import Candle
 from quorum.market.calendar import Calendar, Clock, calendars, clocks, entry_hours
@@ -47,7 +47,7 @@ _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
 """Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
 
 
-class Holding:
+class InstrumentState:
     """The trading state of one instrument: its prices, position, wanted position and orders.
 
     The annotated attributes are saved in snapshots. The others are derived from the settings.
@@ -55,22 +55,22 @@ class Holding:
     Attributes:
         index: Its position among the book's instruments.
         name: Its id, such as `BTC/USD@kraken`.
-        instrument: Its definition, with its tick size, lot size and multiplier.
+        spec: Its definition, with its tick size, lot size and multiplier.
         signal: The newest target and vote. All listings of a routed symbol share them.
         listings: The instruments among which its symbol's orders are routed; only itself if they are not.
         lead: The first of the listings, whose bars and votes count.
     """
 
     # Written by `ingestion`
-    market: Market
+    market: MarketState
 
     # Written by `accounts`
-    position: Position
+    position: BookedPosition
     round_trip: OpenTrade
     filled_at: int
 
     # Written by `breakers`
-    constraints: dict[str, Constraint]
+    restrictions: dict[str, Restriction]
     breaches: dict[str, float]
     """The breakers that trip at the end of this moment, each with its worst value."""
     entered: tuple[int, float]
@@ -84,48 +84,48 @@ class Holding:
     # Written by `goals`
     goal: Goal
     trade: Trade | None
-    ending: Ending
+    ending: SignalEnd
     routed_to: int
     """Which of its `listings` has the goal."""
 
     # Written by `risk`
-    wait: Wait | None
-    permits: Permits
+    held_back: HeldBack | None
+    pending: PendingApprovals
 
     # Written by `orders`
     orders: Orders
 
-    # Written by `desk`, through the methods that begin with `watch`, and `Desk.wake`
+    # Written by `desk`, through the methods that begin with `watch`, and `Desk.set_timer`
     quiet_from: float
-    """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `wake_bar`."""
+    """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `watched_bar`."""
     quiet_to: float
-    wake_bar: int
-    wake_at: int
+    watched_bar: int
+    timer_at: int
     """Time of its next deadline."""
 
     def __init__(
-        self, index: int, instrument: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
+        self, index: int, spec: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
     ) -> None:
         self.index = index
-        self.name = instrument.id
-        self.instrument = instrument
+        self.name = spec.id
+        self.spec = spec
         self.calendar = calendar
         self.entry_hours = hours
         self.clock = clock
 
         # `Desk` sets these, since they depend on the rest of the book.
-        self.signal = Signal()
+        self.signal = LatestSignals()
         self.lead = self
         self.listings = [self]
         self.is_routed = False
         self.has_timetable = False
 
-        self.market = Market()
-        self.position = Position()
+        self.market = MarketState()
+        self.position = BookedPosition()
         self.round_trip = OpenTrade()
         self.filled_at = 0
 
-        self.constraints = {}
+        self.restrictions = {}
         self.breaches = {}
         self.entered = 0, 1.0
         self.highs = []
@@ -134,37 +134,37 @@ class Holding:
 
         self.goal = Goal()
         self.trade = None
-        self.ending = Ending()
+        self.ending = SignalEnd()
         self.routed_to = 0
-        self.wait = None
-        self.permits = Permits()
+        self.held_back = None
+        self.pending = PendingApprovals()
         self.orders = Orders()
 
-        self.wake_at = NEVER
+        self.timer_at = NEVER
         self.stop_watching()
 
     @property
-    def trading(self) -> Holding:
+    def trading(self) -> InstrumentState:
         """The venue listing to which this symbol's orders are currently routed."""
         return self.listings[self.lead.routed_to]
 
     @property
     def is_shortable(self) -> bool:
         """Whether any listing can be sold short."""
-        return self.instrument.shortable or any(each.instrument.shortable for each in self.listings)
+        return self.spec.shortable or any(each.spec.shortable for each in self.listings)
 
     @property
     def is_gone(self) -> bool:
         """Whether it can no longer be held: it has left the universe, was delisted, or expires without a roll."""
-        named = self.constraints
-        return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.instrument.roll_to)
+        named = self.restrictions
+        return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.spec.roll_to)
 
     def held(self, side: int) -> Decimal:
         """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
         quantity = self.position.quantity * side
         return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
 
-    def reach(self, side: int) -> Decimal:
+    def held_or_ordered(self, side: int) -> Decimal:
         """Return the unsigned long (`side` 1) or short (-1) quantity if all open entries filled and no exit did."""
         quantity = self.held(side)
         for order in self.orders.working.values():
@@ -174,7 +174,7 @@ class Holding:
 
     def entry_price(self) -> Decimal:
         """Return the open position's average entry price. For a rolled future, it allows for the earlier contracts."""
-        average = self.position.cost / (self.position.quantity * self.instrument.multiplier)
+        average = self.position.cost / (self.position.quantity * self.spec.multiplier)
         return average + self.trade.entry_offset if self.trade else average
 
     # The prices that call for a decision. All others are quiet, and a backtest skips them.
@@ -183,7 +183,7 @@ class Holding:
         """Make all prices and bars quiet. Each decision begins with this, and then watches what it needs."""
         self.quiet_from = -inf
         self.quiet_to = inf
-        self.wake_bar = NEVER
+        self.watched_bar = NEVER
 
     def watch_above(self, level: float) -> None:
         """Ask for a decision when the price rises above `level`."""
@@ -199,7 +199,7 @@ class Holding:
 
     def watch_close(self, bars: int) -> None:
         """Ask for a decision once this number of bars has closed, counted from the book's first bar."""
-        self.wake_bar = min(self.wake_bar, bars)
+        self.watched_bar = min(self.watched_bar, bars)
 
     def watch_next_close(self) -> None:
         """Ask for a decision when the next bar closes."""
@@ -247,11 +247,11 @@ class Desk:
 
     # Written by `goals`
     received: ReceivedTargets
-    scheduled: dict[str, list[Statement]]
+    scheduled: dict[str, list[StatedTarget]]
     """By instrument, the parts of its newest target that wait for an auction, earliest first."""
 
     # Written by `risk`
-    approvals: Approvals
+    approval_counts: ApprovalCounts
 
     # Written by `orders`
     open_entries: dict[str, None]
@@ -267,11 +267,11 @@ class Desk:
     """Number of events so far. It keeps their ids apart."""
     changed_limits: dict[str, float]
     """The limits that operators have changed, by name."""
-    signals: dict[str, Signal]
+    signals: dict[str, LatestSignals]
     """By lead listing. Each instrument's `signal` is one of these."""
     active: dict[str, None]
     """The instruments that have a position or an entry."""
-    changed: dict[str, None]
+    dirty: dict[str, None]
     """The instruments to decide on at the end of this moment."""
     waiting: dict[str, None]
     """The instruments whose entries need headroom that others may free."""
@@ -291,11 +291,11 @@ class Desk:
 
         self.listed = _instruments_of(book)
         """The instruments in the book's order. Decisions follow the order of their names instead."""
-        self.holdings = {each.name: each for each in self.listed}
-        self.instruments = tuple(self.holdings)
-        self.predecessors = {each.instrument.roll_to: each for each in self.listed if each.instrument.roll_to}
+        self.instruments = {each.name: each for each in self.listed}
+        self.instrument_ids = tuple(self.instruments)
+        self.predecessors = {each.spec.roll_to: each for each in self.listed if each.spec.roll_to}
         """By future, the contract that is rolled into it."""
-        traded = list(dict.fromkeys(each.calendar for each in self.listed if each.instrument.traded))
+        traded = list(dict.fromkeys(each.calendar for each in self.listed if each.spec.traded))
         self._day_calendar = traded[0] if len(traded) == 1 else None
 
         # The features that the book uses. Most books use few, and the step passes the others by.
@@ -350,7 +350,7 @@ class Desk:
         self.awaited = AwaitedAnswers()
         self.received = ReceivedTargets()
         self.scheduled = {}
-        self.approvals = Approvals()
+        self.approval_counts = ApprovalCounts()
         self.open_entries = {}
         self.authority = Authority()
 
@@ -362,12 +362,12 @@ class Desk:
         self.postponed = {}
 
         # The first clock event decides on every instrument.
-        self.changed = dict.fromkeys(self.holdings)
+        self.dirty = dict.fromkeys(self.instruments)
         self.timers = [(0, "")]
         self.due = NEVER
 
     def _share_signals(self) -> None:
-        """Give all listings of a symbol the same `Signal`, and drop those of the symbols that have left the book."""
+        """Give all listings of a symbol the same signals, and drop those of the symbols that have left the book."""
         self.signals = {each.lead.name: self.signals.get(each.lead.name, each.lead.signal) for each in self.listed}
         for each in self.listed:
             each.signal = self.signals[each.lead.name]
@@ -451,55 +451,55 @@ class Desk:
 
     # What to decide on, and when
 
-    def touch(self, holding: Holding) -> None:
-        """Mark an instrument as changed, so that its orders are reviewed at the next clock event."""
-        self.changed[holding.name] = None
+    def mark_dirty(self, instrument: InstrumentState) -> None:
+        """Mark an instrument as dirty, so that its orders are reviewed at the next clock event."""
+        self.dirty[instrument.name] = None
         self.due = self.now
 
-    def touch_symbol(self, holding: Holding) -> None:
-        """Mark an instrument as changed, and also the listing to which its symbol's orders are routed."""
-        self.touch(holding)
-        if holding.is_routed:
-            self.touch(holding.trading)
+    def mark_symbol_dirty(self, instrument: InstrumentState) -> None:
+        """Mark an instrument as dirty, and also the listing to which its symbol's orders are routed."""
+        self.mark_dirty(instrument)
+        if instrument.is_routed:
+            self.mark_dirty(instrument.trading)
 
-    def touch_all(self) -> None:
-        """Mark all instruments as changed, so that their orders are reviewed at the next clock event."""
-        self.changed = dict.fromkeys(self.holdings)
+    def mark_all_dirty(self) -> None:
+        """Mark all instruments as dirty, so that their orders are reviewed at the next clock event."""
+        self.dirty = dict.fromkeys(self.instruments)
         self.due = self.now
 
-    def mark_clean(self, holding: Holding) -> None:
+    def mark_clean(self, instrument: InstrumentState) -> None:
         """Note that an instrument's goal is up to date with all its changes."""
-        del self.changed[holding.name]
+        del self.dirty[instrument.name]
 
-    def wait_for_headroom(self, holding: Holding) -> None:
+    def wait_for_headroom(self, instrument: InstrumentState) -> None:
         """Have an instrument decided again once another one's position or orders have changed."""
-        self.waiting[holding.name] = None
+        self.waiting[instrument.name] = None
 
-    def touch_waiting(self) -> None:
+    def retry_waiting(self) -> None:
         """Have the entries that wait for headroom under the risk limits reviewed at the next clock event."""
         if self.waiting:
-            self.changed |= self.waiting
+            self.dirty |= self.waiting
             self.waiting = {}
             self.due = self.now
 
-    def postpone(self, holding: Holding) -> None:
+    def postpone(self, instrument: InstrumentState) -> None:
         """Have an instrument decided again at the next decision, whatever causes that."""
-        self.postponed[holding.name] = None
+        self.postponed[instrument.name] = None
 
-    def touch_postponed(self) -> None:
-        """Have the postponed instruments reviewed at the next clock event, because what they await may have come."""
+    def retry_postponed(self) -> None:
+        """Mark the postponed instruments as dirty, because what they await may have come."""
         if self.postponed:
-            self.changed |= self.postponed
+            self.dirty |= self.postponed
             self.postponed = {}
             self.due = self.now
 
-    def activate(self, holding: Holding) -> None:
+    def activate(self, instrument: InstrumentState) -> None:
         """Note that an instrument has a position or an entry. Equity and the limits look only at such instruments."""
-        self.active[holding.name] = None
+        self.active[instrument.name] = None
 
-    def deactivate(self, holding: Holding) -> None:
+    def deactivate(self, instrument: InstrumentState) -> None:
         """Note that an instrument has neither a position nor an entry."""
-        self.active.pop(holding.name, None)
+        self.active.pop(instrument.name, None)
 
     def forget(self, name: str) -> None:
         """Stop tracking an instrument that new settings have removed from the book."""
@@ -514,26 +514,26 @@ class Desk:
         """Ask for a clock event at a time in ns, unless an earlier one is due."""
         self.due = min(self.due, at)
 
-    def wake(self, at: int, holding: Holding | None = None) -> None:
+    def set_timer(self, at: int, instrument: InstrumentState | None = None) -> None:
         """Set a timer, so that the book, or one instrument, is evaluated again at the time `at`, in ns.
 
         An instrument's timers must be set again each time that it is evaluated.
         """
-        earliest = holding.wake_at if holding else NEVER
+        earliest = instrument.timer_at if instrument else NEVER
         if at >= earliest:
             return
-        heappush(self.timers, (at, holding.name if holding else ""))
+        heappush(self.timers, (at, instrument.name if instrument else ""))
         self.due = min(self.due, at)
-        if holding:
-            holding.wake_at = at
+        if instrument:
+            instrument.timer_at = at
 
     def ring_timers(self) -> None:
         """Mark the instruments whose timers have expired, so that their orders are reviewed."""
         while self.timers and self.timers[0][0] <= self.now:
             _, name = heappop(self.timers)
-            if holding := self.holdings.get(name):
-                holding.wake_at = NEVER
-                self.touch(holding)
+            if instrument := self.instruments.get(name):
+                instrument.timer_at = NEVER
+                self.mark_dirty(instrument)
 
     # Queries
 
@@ -557,17 +557,17 @@ class Desk:
         after = after or self.now
         return calendar.next_close(after) if calendar else (after // NS_PER_DAY + 1) * NS_PER_DAY
 
-    def constrained(self, holding: Holding, *responses: str) -> str:
+    def restriction_on(self, instrument: InstrumentState, *responses: str) -> str:
         """Return the name of a restriction on an instrument that has one of these responses, or an empty string.
 
         Restrictions come from breakers, operators and the calendar. Their responses are `stop` (block entries),
         `close`, `ask` (for confirmation) and `alert`.
         """
-        if self.breakers.constraints or holding.constraints:
-            for name, constraint in (self.breakers.constraints | holding.constraints).items():
-                if constraint.response in responses:
+        if self.breakers.restrictions or instrument.restrictions:
+            for name, restriction in (self.breakers.restrictions | instrument.restrictions).items():
+                if restriction.response in responses:
                     return name
-        return _restriction_elsewhere(holding, responses) if holding.is_routed else ""
+        return _restriction_elsewhere(instrument, responses) if instrument.is_routed else ""
 
     # Values, in the book's currency and at the last prices
 
@@ -575,19 +575,19 @@ class Desk:
         """Return the last prices of the pairs that convert currencies, by their index."""
         return {index: self.listed[index].market.price for index in self.rates.converted_by}
 
-    def rate(self, holding: Holding) -> Decimal:
+    def rate(self, instrument: InstrumentState) -> Decimal:
         """Return the exchange rate from an instrument's currency to the book's; 0 if it is not known yet."""
-        return self.rates.at(holding.index, self.pair_prices()) if holding.index in self.rates.foreign else ONE
+        return self.rates.at(instrument.index, self.pair_prices()) if instrument.index in self.rates.foreign else ONE
 
-    def unit(self, holding: Holding, price: Decimal) -> Decimal:
+    def unit(self, instrument: InstrumentState, price: Decimal) -> Decimal:
         """Return the notional of one share, coin or contract at `price`, in the book's currency."""
-        unit = price * holding.instrument.multiplier
-        return _UNIT.multiply(unit, self.rate(holding)) if holding.index in self.rates.foreign else unit
+        unit = price * instrument.spec.multiplier
+        return _UNIT.multiply(unit, self.rate(instrument)) if instrument.index in self.rates.foreign else unit
 
-    def value(self, holding: Holding) -> Decimal:
+    def value(self, instrument: InstrumentState) -> Decimal:
         """Return the signed notional of a position."""
-        value = holding.position.quantity * holding.instrument.multiplier * exact(holding.market.price)
-        return converted(value, self.rate(holding)) if holding.index in self.rates.foreign else value
+        value = instrument.position.quantity * instrument.spec.multiplier * exact(instrument.market.price)
+        return converted(value, self.rate(instrument)) if instrument.index in self.rates.foreign else value
 
     def cash(self) -> Decimal:
         """Return the total cash in the book's currency, with foreign balances converted at the latest rates."""
@@ -602,22 +602,24 @@ class Desk:
             return self._equity[1]
         equity = self.cash()
         for name in self.active:
-            equity += self.value(self.holdings[name])
+            equity += self.value(self.instruments[name])
         self._equity = self.seq, equity
         return equity
 
-    def fee(self, holding: Holding, side: int) -> Decimal:
+    def fee(self, instrument: InstrumentState, side: int) -> Decimal:
         """Return the expected cost of a market buy (`side` 1) or sell (-1), as a fraction of its notional.
 
         It includes fees, tax and half the spread.
         """
-        return exact(self.book.venue.at(holding.name).in_bps(holding.instrument, holding.market.price, side)) / 10_000
+        return (
+            exact(self.book.venue.at(instrument.name).in_bps(instrument.spec, instrument.market.price, side)) / 10_000
+        )
 
     # Snapshots
 
     def snapshot(self) -> bytes:
         """Encode the whole state. Equal states encode to equal bytes."""
-        parts = {"": self, **self.holdings}
+        parts = {"": self, **self.instruments}
         return pack(
             {key: {name: getattr(part, name) for name in type(part).__annotations__} for key, part in parts.items()}
         )
@@ -628,7 +630,7 @@ class Desk:
         This does not adapt the state to changed settings; `settings.continued` does that.
         """
         for key, saved in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
-            if part := self.holdings.get(key) if key else self:
+            if part := self.instruments.get(key) if key else self:
                 for name, raw in saved.items():
                     setattr(part, name, unpack(raw, _state_types()[name]))
         self._equity = 0, ZERO
@@ -636,35 +638,35 @@ class Desk:
         self._use_limits(permitted(self.book.risk, self.changed_limits))
 
 
-def _instruments_of(book: Book) -> list[Holding]:
+def _instruments_of(book: Book) -> list[InstrumentState]:
     """Return the state of each instrument of a new book, in the book's order."""
     parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
-    listed = [Holding(index, *each) for index, each in enumerate(parts)]
-    for holding, listings in zip(listed, book.listings, strict=True):
-        holding.listings = [listed[index] for index in listings]
-        holding.lead = holding.listings[0]
-        holding.is_routed = len(listings) > 1
+    listed = [InstrumentState(index, *each) for index, each in enumerate(parts)]
+    for instrument, listings in zip(listed, book.listings, strict=True):
+        instrument.listings = [listed[index] for index in listings]
+        instrument.lead = instrument.listings[0]
+        instrument.is_routed = len(listings) > 1
 
-        instrument = holding.instrument
-        is_ever_barred = instrument.kept_flat or instrument.member or instrument.expiry
-        holding.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
+        spec = instrument.spec
+        is_ever_barred = spec.kept_flat or spec.member or spec.expiry
+        instrument.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
     return listed
 
 
-def _restriction_elsewhere(holding: Holding, responses: tuple[str, ...]) -> str:
+def _restriction_elsewhere(instrument: InstrumentState, responses: tuple[str, ...]) -> str:
     """Return the name of a breaker at another venue of a routed symbol that has one of these responses, or "".
 
     A breaker that closes or asks covers a symbol at all its venues, so that routing is no way around it.
     """
-    others = (each for each in holding.listings if each is not holding)
+    others = (each for each in instrument.listings if each is not instrument)
     for other in others:
-        for name, constraint in other.constraints.items():
-            covers_symbol = constraint.source == "breaker" and constraint.response != "stop"
-            if covers_symbol and constraint.response in responses:
+        for name, restriction in other.restrictions.items():
+            covers_symbol = restriction.source == "breaker" and restriction.response != "stop"
+            if covers_symbol and restriction.response in responses:
                 return name
     return ""
 
 
 @cache
 def _state_types() -> dict[str, Any]:
-    return get_type_hints(Desk) | get_type_hints(Holding)
+    return get_type_hints(Desk) | get_type_hints(InstrumentState)

@@ -6,22 +6,22 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.desk import Holding
-from quorum.agents.state.goals import SizedLeg, Trigger
-from quorum.agents.state.orders import Terms
-from quorum.agents.state.risk import Wait
+from quorum.agents.desk import InstrumentState
+from quorum.agents.state.goals import PriceLevel, SizedLeg
+from quorum.agents.state.orders import OrderTerms
+from quorum.agents.state.risk import HeldBack
 from quorum.schemas.events.decisions import Checked, Route
 
 
-class Missing(Struct, gc=False):
+class OrderIntent(Struct, gc=False):
     """An entry order that a goal calls for, and that has not been placed. Risk fills in the fields with defaults."""
 
-    holding: Holding
+    instrument: InstrumentState
     leg: SizedLeg
-    terms: Terms
+    terms: OrderTerms
     quantity: Decimal
-    stop: Trigger | None
-    take_profit: Trigger | None
+    stop: PriceLevel | None
+    take_profit: PriceLevel | None
 
     limit: Decimal | None = None
     """The limit that the book's `execution.style` gives an entry at the market."""
@@ -33,5 +33,5 @@ class Missing(Struct, gc=False):
     """For a purchase without a loan: its share of the cash, in the book's currency."""
     passed: list[Checked] = []
     """The checks that it has passed so far."""
-    held_back: Wait | None = None
+    held_back: HeldBack | None = None
     """Why its instrument was held back at the decision before."""

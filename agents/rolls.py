@@ -7,25 +7,25 @@ goal moves on and the next contract may be entered.
 from __future__ import annotations
 
 from quorum.agents.breakers import timetable
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import restating
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.goals import conversions
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 
 
-def roll(desk: Desk, future: Holding) -> None:
+def roll(desk: Desk, future: InstrumentState) -> None:
     """Advance a futures roll: record the expiring position, and once it is closed, continue it in the next contract."""
-    successor = desk.holdings.get(future.instrument.roll_to)
-    if not (successor and EXPIRING in future.constraints and NOT_CURRENT in successor.constraints):
+    successor = desk.instruments.get(future.spec.roll_to)
+    if not (successor and EXPIRING in future.restrictions and NOT_CURRENT in successor.restrictions):
         return
     if timetable.is_left(desk, future):
-        restating.finish_roll(desk, future, successor)
+        conversions.finish_roll(desk, future, successor)
         timetable.follow_timetable(desk, successor)
-        desk.touch(successor)
+        desk.mark_dirty(successor)
     else:
-        restating.begin_roll(future)
+        conversions.begin_roll(future)
 
 
-def roll_into(desk: Desk, successor: Holding) -> None:
+def roll_into(desk: Desk, successor: InstrumentState) -> None:
     """Let the expiring contract hand on its goal before the next one is decided, whichever name sorts first."""
     future = desk.predecessors[successor.name]
     timetable.follow_timetable(desk, future)

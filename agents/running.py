@@ -66,25 +66,37 @@ class RunningBook:
         """Time of the next clock event that the book needs, in ns."""
         return NEVER if self.desk is None or self.is_retired else self.desk.due
 
-    def process(self, entry: Event) -> list[Event]:
+    def process(self, record: Event) -> list[Event]:
         """Apply the next journal record to the book, and return the events that it causes, such as orders.
 
         Raises StoppedError if that fails. The book's state is then unusable.
         """
+        if isinstance(record, BookChangeRequested | BookRetirementRequested):
+            return self._follow_request(record)
+        desk = self.desk
+        if desk is None:
+            if record.seq > 1:
+                return []  # its first settings were refused
+            raise StoppedError(AUTHOR, record.id, record.seq, "the journal does not begin with the book's settings")
+
+        # Prices of a removed instrument may still be on their way. A retired book still books its late fills.
+        has_left = type(record) in MARKET_EVENTS and record.key not in desk.instruments
+        if has_left or (self.is_retired and not isinstance(record, Booking)):
+            desk.clear_output()
+            return []
+        return step(desk, record)
+
+    def _follow_request(self, request: BookChangeRequested | BookRetirementRequested) -> list[Event]:
+        """Change the settings or retire the book, if the request is authorized. The first settings always are."""
         if desk := self.desk:
             desk.clear_output()
-        if isinstance(entry, BookChangeRequested | BookRetirementRequested):
-            if desk:
-                begin(desk, entry)
-                if not is_allowed(desk, entry):
-                    return [*desk.events, self._refused(entry, cast("AlertRaised", desk.events[0]).text)]
-            return [*(self._change(entry) if isinstance(entry, BookChangeRequested) else self._retire(entry))]
-        if desk is None:
-            if entry.seq > 1:
-                return []  # its first settings were refused
-            raise StoppedError(AUTHOR, entry.id, entry.seq, "the journal does not begin with the book's settings")
-        has_left = type(entry) in MARKET_EVENTS and entry.key not in desk.holdings
-        return [] if has_left or (self.is_retired and not isinstance(entry, Booking)) else step(desk, entry)
+            begin(desk, request)
+            if not is_allowed(desk, request):
+                refusal = cast("AlertRaised", desk.events[0])
+                return [refusal, self._refused(request, refusal.text)]
+        if isinstance(request, BookChangeRequested):
+            return list(self._change(request))
+        return list(self._retire(request))
 
     def _change(self, request: BookChangeRequested) -> Iterable[Event]:
         """Replace the desk by one with the new settings that continues from its state, or refuse the settings."""
@@ -103,7 +115,7 @@ class RunningBook:
             desk = started(book, request.observed_at)
             begin(desk, request)
             desk.authority.remember(request)
-            desk.touch_all()
+            desk.mark_all_dirty()
         elif request.file and settings_of(book) == settings_of(before.book):
             return (changed,)  # only the file is new, so working orders stay
         elif request.replaces_sha256 not in ("", settings_sha256(before.book)):
@@ -157,7 +169,7 @@ def locked_in(desk: Desk) -> Iterator[str]:
     flat anyway.
     """
     leads = (each for each in desk.listed if each.lead is each)
-    return (each.name for each in leads if is_locked(desk, each) and not desk.constrained(each, "close"))
+    return (each.name for each in leads if is_locked(desk, each) and not desk.restriction_on(each, "close"))
 
 
 def outstanding_in(desk: Desk) -> dict[str, Outstanding]:

@@ -8,11 +8,11 @@ from quorum.agents.accounts import agent as accounts
 from quorum.agents.breakers import agent as breakers
 from quorum.agents.breakers import board, strategy
 from quorum.agents.consensus import agent as consensus
-from quorum.agents.consensus.chart import Chart
+from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.delivery import deliver_all
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import agent as goals
-from quorum.agents.goals import auctions, authors, restating
+from quorum.agents.goals import auctions, conversions, sources
 from quorum.agents.ingestion import agent as ingestion
 from quorum.agents.ingestion import texts
 from quorum.agents.memory import agent as memory
@@ -30,7 +30,7 @@ from quorum.schemas.book.book import Book
 def started(book: Book, began_at: int = 0) -> Desk:
     """Create the trading state of a new book. Raises QuorumError now for settings that would otherwise fail later."""
     desk = Desk(book, began_at)
-    desk.derived(Chart)
+    desk.derived(PromptCharts)
     if texts.compares(desk):
         table()
     return desk
@@ -42,10 +42,10 @@ def continued(before: Desk, book: Book) -> Desk:
     desk = started(book, before.began_at)
     desk.restore(before.snapshot())
     with localcontext(CONTEXT):
-        for name in sorted(before.holdings.keys() - desk.holdings.keys()):
+        for name in sorted(before.instruments.keys() - desk.instruments.keys()):
             desk.forget(name)
             auctions.forget(desk, name)
-            board.suspend(desk, before.holdings[name])
+            board.suspend(desk, before.instruments[name])
 
         # The cash and the limits come first, because goals are sized by them.
         accounts.on_settings(desk, old)
@@ -53,33 +53,33 @@ def continued(before: Desk, book: Book) -> Desk:
         risk.on_settings(desk)
         breakers.on_settings(desk, old)
 
-        for holding in desk.listed:
-            if holding.name in before.holdings:
-                _adapt_instrument(desk, holding, old)
+        for instrument in desk.listed:
+            if instrument.name in before.instruments:
+                _adapt_instrument(desk, instrument, old)
             else:
-                board.reopen(desk, holding)
-        restating.find_trading_listings(desk)
+                board.reopen(desk, instrument)
+        conversions.find_trading_listings(desk)
         reviews.scale_again(desk)
 
         # A strategy that was replaced opens nothing more. Its positions stay until the new one answers.
         if strategy_of(old) != strategy_of(book):
-            authors.dismiss_strategy(desk)
+            sources.dismiss_strategy(desk)
             strategy.forget_strategy(desk)
 
         consensus.on_settings(desk, old)
         deliver_all(desk, rollout.on_settings(desk, old))
         memory.on_settings(desk, old)
-    desk.touch_all()
+    desk.mark_all_dirty()
     return desk
 
 
-def _adapt_instrument(desk: Desk, holding: Holding, old: Book) -> None:
+def _adapt_instrument(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """End an instrument's entries and pending approvals, so that nothing fills on the old terms, and adapt the rest."""
-    orders.cancel_entries(desk, holding, "new settings")
-    risk.on_instrument_settings(desk, holding, old)
-    ingestion.on_instrument_settings(desk, holding, old)
-    breakers.on_instrument_settings(desk, holding, old)
-    goals.on_instrument_settings(desk, holding, old)
+    orders.cancel_entries(desk, instrument, "new settings")
+    risk.on_instrument_settings(desk, instrument, old)
+    ingestion.on_instrument_settings(desk, instrument, old)
+    breakers.on_instrument_settings(desk, instrument, old)
+    goals.on_instrument_settings(desk, instrument, old)
 
 
 def strategy_of(book: Book) -> object:

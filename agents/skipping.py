@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from quorum.agents.breakers import losses, markets
 from quorum.agents.breakers.windows import SLOTS
 from quorum.agents.consensus import excursions
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
 from quorum.agents.ingestion.prices import record_regular_bar, record_ticks
 from quorum.agents.state.snapshot import NEVER
@@ -44,40 +44,42 @@ class Quiet(NamedTuple):
     until: int = 0
 
 
-def quiet_of(desk: Desk, holding: Holding) -> Quiet:
+def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
     """Return the prices and times within which an instrument's next ticks can be processed in bulk.
 
     The range is empty if another instrument depends on these ticks, as for an exchange rate.
     """
-    market, since = holding.market, holding.market.priced_at
-    predictions = desk.voting.outcomes.of.get(holding.name)
+    market, since = instrument.market, instrument.market.priced_at
+    predictions = desk.voting.outcomes.of.get(instrument.name)
     is_read = (
-        holding.index in desk.rates.converted_by or holding.instrument.roll_to or holding.name in desk.predecessors
+        instrument.index in desk.rates.converted_by or instrument.spec.roll_to or instrument.name in desk.predecessors
     )
     if (
         is_read
-        or holding.entered[1] != 1.0
-        or market.bars >= holding.wake_bar
+        or instrument.entered[1] != 1.0
+        or market.bars >= instrument.watched_bar
         or (predictions and predictions.open[-1].awaits)
     ):
         return Quiet()
     if market.source == FROM_BARS:
         until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
     elif market.source >= FROM_QUOTES and market.forming:
-        until = min(market.forming.end * NS_PER_S, holding.calendar.closes_at(since) if holding.calendar else NEVER)
+        until = min(
+            market.forming.end * NS_PER_S, instrument.calendar.closes_at(since) if instrument.calendar else NEVER
+        )
     else:
         return Quiet()
     since = max(since, predictions.open[-1].made_at) if predictions else since
-    quiet = Quiet(holding.quiet_from, holding.quiet_to, since, until)
-    return _within_move(desk, holding, quiet, percent) if (percent := desk.book.breakers.max_move_pct) else quiet
+    quiet = Quiet(instrument.quiet_from, instrument.quiet_to, since, until)
+    return _within_move(desk, instrument, quiet, percent) if (percent := desk.book.breakers.max_move_pct) else quiet
 
 
-def _within_move(desk: Desk, holding: Holding, quiet: Quiet, percent: float) -> Quiet:
+def _within_move(desk: Desk, instrument: InstrumentState, quiet: Quiet, percent: float) -> Quiet:
     """Narrow it to the window's present slot, and to prices between which no move is fast."""
-    market, slot_ns = holding.market, desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
-    if not holding.highs or market.priced_at > market.seen_at:
+    market, slot_ns = instrument.market, desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
+    if not instrument.highs or market.priced_at > market.seen_at:
         return Quiet()
-    top, bottom = holding.highs[0][1], -holding.lows[0][1]
+    top, bottom = instrument.highs[0][1], -instrument.lows[0][1]
     slack = (bottom * (1.0 + percent / 100) - top) / (3.0 + percent / 100)
     if slack <= 0.0:
         return Quiet()
@@ -116,51 +118,51 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     if not count:
         return lo
 
-    for holding, rows in rows_of.items():
+    for instrument, rows in rows_of.items():
         skipped = rows[: rows.searchsorted(count)]
         if len(skipped):
-            _apply_ticks(desk, holding, ticks, skipped, prices[skipped])
+            _apply_ticks(desk, instrument, ticks, skipped, prices[skipped])
     desk.seq += count
     desk.priced_seq = desk.seq
     desk.now = max(desk.now, ticks.observed_at.item(count - 1))
     return lo + count
 
 
-def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[Holding, Ints]) -> NDArray[np.bool_]:
+def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> NDArray[np.bool_]:
     """Return for each row whether it is outside its instrument's quiet range, is a bar, or has too wide a spread."""
     is_loud: NDArray[np.bool_] = ticks.kind == BAR
     if most_bps := desk.book.breakers.max_spread_bps:
         spreads = ticks.values[:, 1] - ticks.values[:, 0]
         is_loud |= (ticks.kind == QUOTE) & (10_001.0 * spreads > most_bps * abs(prices))  # with a margin for rounding
 
-    for holding, rows in rows_of.items():
-        quiet = quiet_of(desk, holding)
+    for instrument, rows in rows_of.items():
+        quiet = quiet_of(desk, instrument)
         own = prices[rows]
         times = ticks.occurred_at[rows]
         is_loud[rows] |= (own < quiet.low) | (own > quiet.high) | (times < quiet.since) | (times >= quiet.until)
-        if holding.market.source == FROM_QUOTES:  # trades take over
+        if instrument.market.source == FROM_QUOTES:  # trades take over
             is_loud[rows] |= ticks.kind[rows] == TRADE
     return is_loud
 
 
-def _gains(desk: Desk, prices: Floats, rows_of: dict[Holding, Ints]) -> Floats:
+def _gains(desk: Desk, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> Floats:
     """Return the change of the book's equity with each tick."""
     gains = np.zeros(len(prices))
-    for holding, rows in rows_of.items():
-        units = desk.breakers.units.get(holding.name)
-        if units and holding.name in desk.active:
+    for instrument, rows in rows_of.items():
+        units = desk.breakers.units.get(instrument.name)
+        if units and instrument.name in desk.active:
             own = prices[rows]
-            gains[rows] = units * (own - np.concatenate(([holding.market.price], own[:-1])))
+            gains[rows] = units * (own - np.concatenate(([instrument.market.price], own[:-1])))
     return gains
 
 
-def _apply_ticks(desk: Desk, holding: Holding, ticks: Frame, rows: Ints, prices: Floats) -> None:
+def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: Ints, prices: Floats) -> None:
     """Show the quiet ticks of one instrument to each stage that follows prices."""
-    record_ticks(holding.market, ticks, rows, prices)
-    if predictions := desk.voting.outcomes.of.get(holding.name):
+    record_ticks(instrument.market, ticks, rows, prices)
+    if predictions := desk.voting.outcomes.of.get(instrument.name):
         excursions.follow_ticks(predictions, float(prices.max()), float(prices.min()))
     if desk.book.breakers.max_move_pct:
-        markets.follow_ticks(holding, float(prices.max()), float(prices.min()))
+        markets.follow_ticks(instrument, float(prices.max()), float(prices.min()))
 
 
 # Bars
@@ -219,8 +221,8 @@ class RegularBars:
         for n in range(first, len(rows)):
             row, bar, start, closed_at, ends_moment = rows[n]
             now = row[4]
-            holding = listed[row[1]]
-            market = holding.market
+            instrument = listed[row[1]]
+            market = instrument.market
             _, bars_at, below, above = limits[row[1]]
             if now >= until or now > desk.due or now > bars_at or bar.low <= below or bar.high >= above:
                 return
@@ -233,22 +235,24 @@ class RegularBars:
             desk.priced_seq = desk.seq
             if now > desk.now:
                 if watches_losses:
-                    losses.pass_time(desk, now)
+                    losses.before_time_passes(desk, now)
                 desk.now = now
             record_regular_bar(desk, market, row, bar, start, closed_at)
 
-            is_quiet = market.bars < holding.wake_bar and holding.quiet_from <= bar.close <= holding.quiet_to
-            if is_watched or watches_losses or desk.changed or not is_quiet:
-                self._review(holding, row, bar)
+            is_quiet = (
+                market.bars < instrument.watched_bar and instrument.quiet_from <= bar.close <= instrument.quiet_to
+            )
+            if is_watched or watches_losses or desk.dirty or not is_quiet:
+                self._review(instrument, row, bar)
             if ends_moment:
                 yield self._bars[first : n + 1]
                 first = n + 1
 
-    def _review(self, holding: Holding, row: Row, bar: Bar) -> None:
+    def _review(self, instrument: InstrumentState, row: Row, bar: Bar) -> None:
         desk = self._desk
-        market = holding.market
+        market = instrument.market
         try:
-            review_price(desk, holding, row, (candle_of(bar, desk.bar_s),), market.price_before, market.close_before)
+            review_price(desk, instrument, row, (candle_of(bar, desk.bar_s),), market.price_before, market.close_before)
         except Exception as error:
             raise stopped(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
 

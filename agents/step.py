@@ -4,9 +4,9 @@
     other inputs   ─▶ deliver:         targets become goals, verdicts votes, fills positions, and commands restrictions
     a clock event  ─▶ decide:          consensus ─▶ breakers ─▶ goals ─▶ exits and stops ─▶ risk ─▶ entries
 
-Inputs only change the state, and mark the instruments that they concern. A clock event ends their moment, and only then
-are orders placed and canceled. So the bars of one moment are decided together, and after an outage the book trades
-once, towards its newest goals. `desk.due` says when the host must journal the next clock event.
+Inputs only change the state, and mark the instruments that they concern as dirty. A clock event ends their moment, and
+only then are orders placed and canceled. So the bars of one moment are decided together, and after an outage the book
+trades once, towards its newest goals. `desk.due` says when the host must journal the next clock event.
 
 This module calls each stage only through its `agent.py`. README.md lists the stages.
 """
@@ -21,10 +21,10 @@ from quorum.agents.accounts import agent as accounts
 from quorum.agents.breakers import agent as breakers
 from quorum.agents.consensus import agent as consensus
 from quorum.agents.delivery import deliver, deliver_all
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import agent as goals
 from quorum.agents.ingestion import agent as ingestion
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import agent as memory
 from quorum.agents.orders import agent as orders
 from quorum.agents.policy.rejections import NO_LONGER_FITS
@@ -54,7 +54,7 @@ def step(desk: Desk, event: Event) -> list[Event]:
     try:
         if type(event) in MARKET_EVENTS:
             desk.seq = event.seq - 1
-            desk.closed_bars = on_market_data(desk, row_of(event, desk.holdings[event.key].index))
+            desk.closed_bars = on_market_data(desk, row_of(event, desk.instruments[event.key].index))
         elif type(event) is ClockTicked:
             on_clock(desk, event)
         else:
@@ -79,45 +79,50 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
 
     Most prices call for no decision. They stay in floats, and cause no event.
     """
-    holding = desk.listed[row[1]]
+    instrument = desk.listed[row[1]]
     observed_at = row[4]
     desk.seq += 1
     desk.priced_seq = desk.seq
     if observed_at > desk.now:
         advance_clock(desk, observed_at)
 
-    price_before = holding.market.price
-    close_before = holding.market.close
+    price_before = instrument.market.price
+    close_before = instrument.market.close
     had_late_bar = desk.live_bar[0]
-    closed = ingestion.on_market_data(desk, holding, row)
-    review_price(desk, holding, row, closed, price_before, close_before)
+    closed = ingestion.on_market_data(desk, instrument, row)
+    review_price(desk, instrument, row, closed, price_before, close_before)
 
     # From the first late bar on, marks and the end of the day wait for such bars, so they need timers.
     if desk.live_bar[0] and not had_late_bar:
         accounts.request_mark(desk)
-        desk.wake(desk.breakers.day_end or NEVER)
+        desk.set_timer(desk.breakers.day_end or NEVER)
     return closed
 
 
 def review_price(
-    desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle], price_before: float, close_before: float
+    desk: Desk,
+    instrument: InstrumentState,
+    row: Row,
+    closed: Sequence[Candle],
+    price_before: float,
+    close_before: float,
 ) -> None:
     """Show an instrument's new price to the stages after ingestion, and ask for a decision if it needs one."""
     if desk.watches_losses or desk.watches_prices or desk.awaits_answers:
-        breakers.on_market_data(desk, holding, row, closed, price_before, close_before)
+        breakers.on_market_data(desk, instrument, row, closed, price_before, close_before)
     if desk.has_voters:
-        consensus.on_market_data(desk, holding, row, closed)
+        consensus.on_market_data(desk, instrument, row, closed)
 
     # The last decision has said which prices and which bar it wants to see.
-    market = holding.market
-    is_quiet = market.bars < holding.wake_bar and holding.quiet_from <= market.price <= holding.quiet_to
+    market = instrument.market
+    is_quiet = market.bars < instrument.watched_bar and instrument.quiet_from <= market.price <= instrument.quiet_to
     if not is_quiet:
-        desk.touch_symbol(holding)
-    if holding.trade and holding.name in desk.changed:
-        goals.on_market_data(desk, holding, holding.trade)
+        desk.mark_symbol_dirty(instrument)
+    if instrument.trade and instrument.name in desk.dirty:
+        goals.on_market_data(desk, instrument, instrument.trade)
 
     # The last of the late bars ends the wait for them.
-    if desk.bars_due_at and closed and not ingestion.are_bars_due(desk, desk.holdings):
+    if desk.bars_due_at and closed and not ingestion.are_bars_due(desk, desk.instruments):
         desk.decide_by(desk.now)
 
 
@@ -141,25 +146,26 @@ def on_clock(desk: Desk, event: ClockTicked) -> None:
 
     if not desk.accounts.wants_mark:
         keep_clock_running(desk)
-    desk.decide_at(desk.now if desk.changed else next_deadline(desk))
+    desk.decide_at(desk.now if desk.dirty else next_deadline(desk))
 
 
 # Deciding
 
 
 def decide(desk: Desk) -> None:
-    """Run one decision cycle: process due votes, timers and breakers, and then update each changed instrument's orders.
+    """Run one decision cycle: process due votes, timers and breakers, and then update each dirty instrument's orders.
 
     Exits, stops and cancels come first. New entries are then sized, checked against the risk limits and placed.
     """
     # 1. Texts that prices refute are withdrawn. The voters are asked and measured, and their deadlines pass.
-    ingestion.on_timer(desk)
+    if desk.texts.unpriced:
+        ingestion.on_timer(desk)
     if desk.has_voters:
         deliver_all(desk, rollout.on_timer(desk))
         deliver_all(desk, consensus.on_timer(desk))
 
     # 2. Once all bars of the moment are in, the timers ring, equity is marked, and the breakers check the book.
-    if ingestion.is_moment_incomplete(desk):
+    if desk.live_bar[0] and ingestion.is_moment_incomplete(desk):
         desk.bars_due_at = desk.now + BAR_POLL_NS
     else:
         desk.bars_due_at = 0
@@ -169,23 +175,18 @@ def decide(desk: Desk) -> None:
         breakers.on_silent_strategy(desk)
 
     # 3. Each instrument gets its exits and stops, and loses the orders that it no longer wants.
-    desk.touch_postponed()
-    intents = decide_on_changed(desk)
+    intents = decide_on_dirty(desk)
 
     # 4. An entry that rests at the venue must still fit the limits.
     if not desk.bars_due_at:
-        for holding in risk.oversized(desk):
-            orders.cancel_entries(desk, holding, NO_LONGER_FITS)
-            intents[holding] = []
+        for instrument in risk.oversized(desk):
+            orders.cancel_entries(desk, instrument, NO_LONGER_FITS)
+            intents[instrument] = []
 
-    # 5. The new entries share the headroom under the limits. Those of a portfolio wait for each other's votes.
-    intents = {holding: own for holding, own in intents.items() if own}
-    if desk.postponed and desk.book.has_portfolio:
-        for holding in intents:
-            desk.postpone(holding)
-    elif intents:
-        place_entries(desk, intents)
-    if desk.approvals.checking:
+    # 5. The new entries share the headroom under the limits.
+    if any(intents.values()):
+        place_entries(desk, {instrument: own for instrument, own in intents.items() if own})
+    if desk.approval_counts.checking:
         risk.drop_unused_check(desk)
 
 
@@ -198,86 +199,94 @@ def run_book_timers(desk: Desk) -> None:
     breakers.on_timer(desk)
 
 
-def decide_on_changed(desk: Desk) -> dict[Holding, list[Missing]]:
-    """Decide on each changed instrument in the order of their names, and return the entries that each one lacks."""
+def decide_on_dirty(desk: Desk) -> dict[InstrumentState, list[OrderIntent]]:
+    """Decide on each dirty or postponed instrument in the order of their names. Return the entries that each lacks."""
+    if desk.postponed:
+        desk.retry_postponed()
     intents = {}
-    while desk.changed:  # more than once only after a roll, a halt, or the choice of another venue
-        for name in sorted(desk.changed):
-            holding = desk.holdings[name]
-            intents[holding] = decide_on(desk, holding)
+    while desk.dirty:  # more than once only after a roll, a halt, or the choice of another venue
+        for name in sorted(desk.dirty):
+            instrument = desk.instruments[name]
+            intents[instrument] = decide_on(desk, instrument)
     return intents
 
 
-def decide_on(desk: Desk, holding: Holding) -> list[Missing]:
+def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
     """Bring one instrument's goal, exits and stops up to date, and return the entries that need risk's approval."""
-    is_up_to_date = is_current(desk, holding)
-    update_goal(desk, holding, is_up_to_date=is_up_to_date)
-    desk.mark_clean(holding)
+    is_up_to_date = is_current(desk, instrument)
+    update_goal(desk, instrument, is_up_to_date=is_up_to_date)
+    desk.mark_clean(instrument)
 
     # While the goal may be out of date, only cancels, protective orders and forced exits are sent.
     if not is_up_to_date:
-        try_again_later(desk, holding)
-    elif holding.trade:
-        move_stop(desk, holding, holding.trade)
-    if is_up_to_date or may_exit_early(desk, holding):
-        for terms, quantity in orders.reconcile_exits(desk, holding).items():
-            approval = risk.approve_exit(desk, holding, terms, quantity)
-            orders.place_exit(desk, holding, terms, approval)
+        try_again_later(desk, instrument)
+    elif instrument.trade:
+        move_stop(desk, instrument, instrument.trade)
+    if is_up_to_date or may_exit_early(desk, instrument):
+        for terms, quantity in orders.reconcile_exits(desk, instrument).items():
+            approval = risk.approve_exit(desk, instrument, terms, quantity)
+            orders.place_exit(desk, instrument, terms, approval)
 
-    intents = orders.reconcile_entries(desk, holding)
-    orders.reconcile_protection(desk, holding)
-    if not intents:
-        risk.end_wait(desk, holding)
+    intents = orders.reconcile_entries(desk, instrument)
+    orders.reconcile_protection(desk, instrument)
+    if instrument.held_back and not intents:
+        risk.end_wait(desk, instrument)
     if not (intents and is_up_to_date):
         return []
-    return risk.route(desk, holding, intents) if holding.is_routed else intents
+    return risk.route(desk, instrument, intents) if instrument.is_routed else intents
 
 
-def update_goal(desk: Desk, holding: Holding, *, is_up_to_date: bool) -> None:
+def update_goal(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool) -> None:
     """Update an instrument's restrictions, and then its wanted position, for the current time, prices and vote."""
-    holding.stop_watching()  # each stage says again which prices it needs to see
+    instrument.stop_watching()  # each stage says again which prices it needs to see
     if desk.scheduled:
-        goals.on_auction(desk, holding)
-    if holding.name in desk.predecessors:
-        rolls.roll_into(desk, holding)
+        goals.on_auction(desk, instrument)
+    if instrument.name in desk.predecessors:
+        rolls.roll_into(desk, instrument)
 
-    breakers.on_decision(desk, holding)
-    goals.on_restrictions(desk, holding)
-    if holding.instrument.roll_to:
-        rolls.roll(desk, holding)
+    breakers.on_decision(desk, instrument)
+    goals.on_restrictions(desk, instrument)
+    if instrument.spec.roll_to:
+        rolls.roll(desk, instrument)
 
-    goals.on_decision(desk, holding, is_up_to_date=is_up_to_date)
-    risk.on_decision(desk, holding)
+    goals.on_decision(desk, instrument, is_up_to_date=is_up_to_date)
+    risk.on_decision(desk, instrument)
 
 
-def move_stop(desk: Desk, holding: Holding, trade: Trade) -> None:
+def move_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Move a position's stop to where it is now wanted. A tighter stop applies at once; a wider one needs approval."""
-    if trade.ended_by or trade.side != holding.goal.side:
+    if trade.ended_by or trade.side != instrument.goal.side:
         return
-    stop = goals.wanted_stop(desk, holding, trade)
+    stop = goals.wanted_stop(desk, instrument, trade)
     if stop == trade.stop:
         return
 
-    is_allowed = goals.is_tighter(trade, stop) or risk.allows_wider_stop(desk, holding, trade, stop)
+    is_allowed = goals.is_tighter(trade, stop) or risk.allows_wider_stop(desk, instrument, trade, stop)
     if is_allowed:
-        goals.move_stop(holding, trade, stop)
+        goals.move_stop(instrument, trade, stop)
     elif is_allowed is not None:  # None means that the user's own risk checks have yet to answer
         goals.keep_stop(trade)
 
 
-def place_entries(desk: Desk, intents: dict[Holding, list[Missing]]) -> None:
+def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]]) -> None:
     """Size the wanted entries at the present prices, have risk check them together, and place those it approves."""
+    # The entries of a portfolio wait for each other's votes.
+    if desk.postponed and desk.book.has_portfolio:
+        for instrument in intents:
+            desk.postpone(instrument)
+        return
+
     equity = max(desk.equity(), ZERO)
     risk.log_increases(desk, intents)
 
-    passed: list[Missing] = []
-    for holding, wanted in intents.items():
-        screening = risk.screen(desk, holding, wanted[0])
+    passed: list[OrderIntent] = []
+    for instrument, wanted in intents.items():
+        screening = risk.screen(desk, instrument, wanted[0])
         sized = wanted
-        if screening.denial is None and goals.needs_sizing(desk, holding):
-            screening.denial = goals.size_entries(desk, holding, equity)
-            sized = orders.reconcile_entries(desk, holding)
-        passed += risk.check(desk, holding, sized, screening)
+        if screening.denial is None and goals.needs_sizing(desk, instrument):
+            screening.denial = goals.size_entries(desk, instrument, equity)
+            sized = orders.reconcile_entries(desk, instrument)
+        passed += risk.check(desk, instrument, sized, screening)
 
     # Each order is placed before the next entry is approved, because it uses up headroom.
     for intent, approval in risk.approve(desk, passed, equity):
@@ -287,35 +296,35 @@ def place_entries(desk: Desk, intents: dict[Holding, list[Missing]]) -> None:
 # Waiting for what is missing
 
 
-def is_current(desk: Desk, holding: Holding) -> bool:
+def is_current(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's goal is up to date: no backlog, late bar or answer of the strategy is pending."""
     if desk.now < desk.breakers.catching_up_until or desk.bars_due_at:
         return False
-    return not (desk.awaited.unanswered and breakers.is_answer_awaited(desk, holding))
+    return not (desk.awaited.unanswered and breakers.is_answer_awaited(desk, instrument))
 
 
-def try_again_later(desk: Desk, holding: Holding) -> None:
+def try_again_later(desk: Desk, instrument: InstrumentState) -> None:
     """Have an instrument whose goal is not up to date decided again, at the latest with its next bar."""
-    desk.postpone(holding)
-    holding.watch_next_close()
+    desk.postpone(instrument)
+    instrument.watch_next_close()
     if desk.now < desk.breakers.catching_up_until:
-        desk.wake(desk.breakers.catching_up_until, holding)
+        desk.set_timer(desk.breakers.catching_up_until, instrument)
 
 
-def may_exit_early(desk: Desk, holding: Holding) -> bool:
+def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an exit may be sent although the book still waits for a backlog, a bar or an answer."""
     # No later target could take back an operator's exit, that of a restriction, or the rest of a stopped position.
-    is_ended = holding.trade is not None and holding.trade.ended_by is not None
-    if is_ended or holding.goal.request or desk.constrained(holding, "close"):
+    is_ended = instrument.trade is not None and instrument.trade.ended_by is not None
+    if is_ended or instrument.goal.request or desk.restriction_on(instrument, "close"):
         return True
 
     # A rule's exit needs only its own instrument's bar. Entries need all bars, because they are sized by the whole
     # book's equity.
     if desk.book.has_portfolio or desk.has_voters or desk.now < desk.breakers.catching_up_until:
         return False
-    if holding.goal.side == sign(holding.position.quantity):
+    if instrument.goal.side == sign(instrument.position.quantity):
         return False
-    return not (breakers.is_answer_awaited(desk, holding) or ingestion.are_bars_due(desk, [holding.lead.name]))
+    return not (breakers.is_answer_awaited(desk, instrument) or ingestion.are_bars_due(desk, [instrument.lead.name]))
 
 
 # The clock

@@ -33,7 +33,7 @@ from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
 from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import Settings as ImportSettings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.voters.lexicons import VADER
 from quorum.connectors.voters.portfolio import PerInstrument

@@ -22,7 +22,7 @@ import numpy as np
 from playwright.sync_api import Page
 
 from benchmarks import universe
-from quorum.api.security.credentials import READ_ONLY, Credentials
+from quorum.api.security.credentials import READ_ONLY, CredentialFolder
 from tests.support.browser.browsing import chromium, new_page, wait_until_drawn
 from tests.support.pinned import GUARDED, ON_MINUTES
 from tests.support.realdata import BARS
@@ -114,7 +114,7 @@ def _main() -> None:
     arguments = parser.parse_args()
     with TemporaryDirectory() as folder, chromium() as browser:
         os.environ["QUORUM_TOKEN_DIR"] = f"{folder}/tokens"
-        token = Credentials().issue("token", "benchmark", READ_ONLY, 86_400, "")
+        token = CredentialFolder().issue("token", "benchmark", READ_ONLY, 86_400, "")
         for run in arguments.runs or _runs(Path(folder)):
             times = defaultdict(list)
             with new_page(browser) as page:

@@ -19,12 +19,12 @@ from msgspec.structs import replace
 from benchmarks.live import namespace
 from deploy.kafka.broker import Broker
 from quorum.schemas.base import Event
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.executor.driver import Driver
 from quorum.streams.workers.executor.topics import FencedLog
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.world import Clock, World, market_of
 
 LINKS = ("id", "cause", "order", "placement", "protects")
@@ -33,7 +33,7 @@ LINKS = ("id", "cause", "order", "placement", "protects")
 def round_trip() -> World:
     """Return a book that has opened a position with a stop, and closed it."""
     clock, market = Clock(), market_of("spot")
-    engine = Engine([market], {"USDT": Decimal(10_000)}, clock)
+    engine = MatchingEngine([market], {"USDT": Decimal(10_000)}, clock)
     engine.set_price(market.instrument, Decimal(100))
     world = World(engine, DirectVenue(engine), clock.advance)
     world.want("long", stop_price=90.0, max_quantity=Decimal(1))
@@ -56,7 +56,7 @@ def measure(kafka: Kafka, trips: int) -> str:
     """Write a book's history, start its executor, and describe how long that took."""
     world = round_trip()
     orders, fills = repeated(world.orders, trips), repeated(world.fills, trips)
-    with closing(Publisher(kafka)) as publisher:
+    with closing(KafkaPublisher(kafka)) as publisher:
         publisher.publish(orders)
     log = FencedLog(kafka, "book", "x", "secret")
     log.read()

@@ -47,7 +47,7 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import JOURNAL, ORDERS
 from quorum.streams.ops.export import export
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.worker import Worker
+from quorum.streams.transports.embedded.worker import EmbeddedWorker
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import Simulation
@@ -415,12 +415,12 @@ def first(folder: Path, _: argparse.Namespace) -> Iterator[str]:
 def fed(feed: Feed, results: Queue[list[float]], output: Path, *arguments: str) -> None:
     """Be `quorum paper` with one more feed, and report what that returns. Only the week replaces the clock."""
 
-    def run_with_feed(worker: Worker, *given: Any) -> None:  # noqa: ANN401 - passed on
+    def run_with_feed(worker: EmbeddedWorker, *given: Any) -> None:  # noqa: ANN401 - passed on
         Thread(target=lambda: results.put(feed(worker._log))).start()  # noqa: SLF001 - it has the inbox
         run_parts(worker, *given)
 
-    run_parts = Worker.run
-    patch.object(Worker, "run", run_with_feed).start()
+    run_parts = EmbeddedWorker.run
+    patch.object(EmbeddedWorker, "run", run_with_feed).start()
     if feed is play_week:
         for owner, name in ((time, "time_ns"), (SteadyClock, "__call__"), (SteadyClock, "latest")):
             patch.object(owner, name, lambda *_: WEEK_CLOCK[0]).start()

@@ -17,7 +17,7 @@ from typing import Any
 from benchmarks.live import namespace
 from deploy.kafka.broker import Broker
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.codec import encode
@@ -28,7 +28,7 @@ from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.lake.restore import CREATE_TIME, record_of, restore
 
 BOOK, INSTRUMENT = "bench", "BTC/USDT@binance"
@@ -51,7 +51,7 @@ def record(topic: str, number: int) -> KafkaRecord:
         for seq in range(last - ENTRIES + 1, last)
     )
     lines = [*map(encode, trades), encode(ClockTicked(id=f"{BOOK}/clock/{at}", key=BOOK, seq=last, **common))]
-    headers = packed(frame_headers(Position({BOOK: last}, INPUTS), ENTRIES))
+    headers = packed(frame_headers(SequencerCheckpoint({BOOK: last}, INPUTS), ENTRIES))
     return KafkaRecord(2 * number, at // NS_PER_MS, CREATE_TIME, None, headers, pack(lines))
 
 
@@ -60,7 +60,7 @@ def measure(bootstrap: str, topic: str, count: int) -> float:
     records = [record(topic, number) for number in range(count)]
     with TemporaryDirectory() as folder, namespace(bootstrap) as kafka:
         store = FolderStore(Path(folder))
-        chain = Chain(store, topic, PARTITION)
+        chain = ManifestChain(store, topic, PARTITION)
         for lo in range(0, count, SEGMENT_RECORDS):
             segment = records[lo : lo + SEGMENT_RECORDS]
             chain.commit(chain.next() or 0, segment[-1].offset + 1, segment)

@@ -25,7 +25,7 @@ from functools import cache, partial
 from statistics import median
 from typing import TypeVar
 
-from quorum.display.console import Bar
+from quorum.display.console import ProgressBar
 from quorum.schemas.topics import TOPICS
 from tests.support.system.bugs import BUGS, planted
 from tests.support.system.plan import plan_of
@@ -158,7 +158,7 @@ def _warm_up() -> None:
 
 def _each(work: Callable[[T], R], items: Sequence[T], workers: int, what: str) -> Iterator[R]:
     """Yield the results in order, with a progress bar."""
-    with Bar() as bar:
+    with ProgressBar() as bar:
         if workers == 1:
             yield from bar.track(map(work, items), len(items), description=what)
             return

@@ -17,7 +17,7 @@ import numpy as np
 from quorum.agents.consensus.prompt import instruction_of
 from quorum.connectors.models.prompts import render
 from quorum.research.recall.measure import Conclusion, conclude, measure
-from quorum.research.recall.question_variants import Design, History, close_of, plan_of, utc
+from quorum.research.recall.question_variants import Design, QuestionCollector, close_of, plan_of, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument
 from quorum.schemas.book.voters import ModelSettings
@@ -46,9 +46,9 @@ def closes(seed: int, count: int) -> list[float]:
     return [round(float(each), 3) for each in 9000 * np.cumprod(1 + changes)]
 
 
-def market(seed: int) -> History:
+def market(seed: int) -> QuestionCollector:
     """Return hourly questions on a synthetic market."""
-    history, prices, instruction = History(BOOK), closes(seed, HOURS), instruction_of(BOOK)
+    history, prices, instruction = QuestionCollector(BOOK), closes(seed, HOURS), instruction_of(BOOK)
     for k, close in enumerate(prices):
         at = START + k * HOUR
         price = PricePart(
@@ -95,7 +95,7 @@ def skilled(prompt: str) -> int:
     return int(np.sign(float(found[1]))) if found else 0
 
 
-def memorizer(history: History, cutoff: int, otherwise: Model = coin, horizon: int = HOUR) -> Model:
+def memorizer(history: QuestionCollector, cutoff: int, otherwise: Model = coin, horizon: int = HOUR) -> Model:
     """Return a model that knows every price before its cut-off, and finds its place by a date or by the last price."""
     known = [each for requests in history.requests.values() for each in requests if each.observed_at <= cutoff]
     price_at = {utc(each.observed_at): close_of(each) for each in known}

@@ -33,10 +33,10 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested, Pos
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Market
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.streams.workers.executor.driver import Driver
 from quorum.testkit.venue.faults import FAULTS, ONLY_ON, Fault
-from quorum.testkit.venue.server import Dialect, serve
+from quorum.testkit.venue.server import ExchangeApi, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.pinned import pinned
 
@@ -105,7 +105,7 @@ class Week:
         self.engine, self.faults = self.simulation.engine, self.simulation.dialect.faults
         (self.market,) = self.engine.markets.values()
         self.desk = started(book_for(self.exchange, self.market, stop_atr))
-        self._host = Host(self.desk)
+        self._host = CodeHost(self.desk)
         self.decided: list[Event] = []
         self.reported: list[Event] = []
         self._journal: deque[Event] = deque()
@@ -122,7 +122,7 @@ class Week:
 
     def run(self, hours: int) -> None:
         """Trade, restarting the executor from its log now and then, and let it catch up at the end."""
-        book, dialect = self.desk.book, cast("Dialect", self.simulation.dialect)
+        book, dialect = self.desk.book, cast("ExchangeApi", self.simulation.dialect)
         adapter = BinanceVenue if self.market.kind == "spot" else BinanceFuturesVenue
         keys, account = Credentials(dialect.key, dialect.secret), book.accounts[self.exchange]
         with serve(dialect.answer) as url, closing(adapter(account, book.instruments, keys, url, self.clock)) as venue:

@@ -35,7 +35,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.topics import JOURNAL, ORDERS
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.worker import Worker
+from quorum.streams.transports.embedded.worker import EmbeddedWorker
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 COINS = [f"C{number}/USDT@bench" for number in range(16)]
@@ -77,12 +77,12 @@ def stamp(key: str) -> dict[str, Any]:
 def be_paper(books: Path, now: int, feed: Feed | None, *arguments: str) -> None:
     """Be `quorum paper`, on a clock that only the feed moves."""
 
-    def run_with_feed(worker: Worker, *given: Any) -> None:  # noqa: ANN401 - passed on
+    def run_with_feed(worker: EmbeddedWorker, *given: Any) -> None:  # noqa: ANN401 - passed on
         Thread(target=feed, args=[worker._log]).start()  # noqa: SLF001 - it has the inbox
         run_parts(worker, *given)
 
-    run_parts, WEEK_CLOCK[0], os.environ["QUORUM_PAPER_DIR"] = Worker.run, now, str(books)
-    patch.object(Worker, "run", run_with_feed).start()
+    run_parts, WEEK_CLOCK[0], os.environ["QUORUM_PAPER_DIR"] = EmbeddedWorker.run, now, str(books)
+    patch.object(EmbeddedWorker, "run", run_with_feed).start()
     for owner, name in ((time, "time_ns"), (SteadyClock, "__call__"), (SteadyClock, "latest")):
         patch.object(owner, name, lambda *_: WEEK_CLOCK[0]).start()
     for interval in ("transports.embedded.host.SNAPSHOT_EVERY_NS", "workers.strategy.worker.SAVE_EVERY_NS"):
@@ -173,7 +173,7 @@ def week(folder: Path, days: float) -> None:
     entries, size = store.event(row).seq, (store.folder / "log.sqlite").stat().st_size
     print(f"SQLite: {entries:,} entries, {size / entries:.0f} bytes each")
     with store.owned(), patch.object(archiver, "REMEMBERED_IDS", 0):
-        list(archiver.Archiver(log, lambda: end + MONTH_NS).steps())
+        list(archiver.EmbeddedArchiver(log, lambda: end + MONTH_NS).steps())
     if not (manifest := store.newest_manifest()):
         sys.exit("that is less than one segment; play at least 0.6 days")
     archived = store.event(store.page({JOURNAL: manifest.last})[0]).seq - 1

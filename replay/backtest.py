@@ -10,7 +10,7 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.agents.consensus.chart import Chart
+from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.desk import Desk
 from quorum.agents.settings import started
 from quorum.archive.reader.archive import Archive, archived_inputs
@@ -29,7 +29,7 @@ from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.series.quoted import QUOTED
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.published import require_series
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class Backtest(Engine):
         venue: Exchange | None = None,
         sink: Log | None = None,
         *,
-        host: Callable[[Desk], Strategy] = Host,
+        host: Callable[[Desk], Strategy] = CodeHost,
     ) -> None:
         """Build the desk and warm it up. Raises QuorumError if the book's code or the earlier data is unusable.
 
@@ -125,7 +125,7 @@ class Backtest(Engine):
 
     def foresee(self) -> None:
         """Compute a vectorized strategy's signals for all data at once. Raises QuorumError if it looks ahead."""
-        reader, data = self.strategy.strategy if isinstance(self.strategy, Host) else None, self._data
+        reader, data = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None, self._data
         if not (reader and reader.columns) or reader.columns.foreseen:
             return
         if data.archive:
@@ -138,8 +138,8 @@ class Backtest(Engine):
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
-        reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
-        names = (*self.desk.derived(Chart).series, *(reader.inputs.graph.series if reader else ()))
+        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        names = (*self.desk.derived(PromptCharts).series, *(reader.inputs.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):
             if reader and not n:
@@ -170,7 +170,7 @@ class Backtest(Engine):
 
         Each name maps to the time of the first such rebalance, in ns.
         """
-        reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
+        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
         return reader.inputs.published.missed if reader else {}
 
     def doubted_columns(self) -> list[str]:
@@ -179,7 +179,7 @@ class Backtest(Engine):
         `weights` means that its weights look like signals. `history` means that it fails on the limited history that it
         gets live. The name of a level, such as `stop`, means that its value changed during a trade without effect.
         """
-        reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
+        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
         return sorted(reader.columns.doubted) if reader and reader.columns else []
 
     def complete(self) -> None:

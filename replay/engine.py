@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.accounts.agent import next_mark_at
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_ticks
@@ -41,7 +41,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.zones import DAY_S
 from quorum.storage.log import Log
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import closed_of
 
 ROWS_AT_ONCE = 4_096
@@ -106,7 +106,7 @@ class Engine:
         """The frames that have been read early, because a moment goes on in them."""
         self._rows_ahead = 0
         """Number of rows of the present moment that the exchange has seen before the desk."""
-        self._closed: list[tuple[Holding, Candle]] = []
+        self._closed: list[tuple[InstrumentState, Candle]] = []
         """The bars of the present moment, which the strategy has yet to see."""
         self._due = 0
         """No row that is observed before this time has to wait for another event."""
@@ -171,7 +171,7 @@ class Engine:
         """Take turns between the quiet path and the rows that it leaves. Return the next row, `hi` or later."""
         host = self.strategy
         bars = None
-        if type(host) is Host and are_regular_bars(self.desk, frame.cut(lo, hi)):
+        if type(host) is CodeHost and are_regular_bars(self.desk, frame.cut(lo, hi)):
             bars = RegularBars(self.desk, frame, lo, hi)
 
         count = 1
@@ -200,7 +200,7 @@ class Engine:
     def _skip_bars(self, frame: Frame, bars: RegularBars, lo: int, hi: int) -> int:
         """Take the bars that do not concern the venue, with the events between them, and return the next row."""
         desk = self.desk
-        host = cast("Host", self.strategy)
+        host = cast("CodeHost", self.strategy)
         while lo < hi:
             now = frame.observed_at.item(lo)
             if self._closed and now > desk.now:
@@ -296,11 +296,11 @@ class Engine:
         if self._awaits_own_exit():
             return self._sees_opens
         if len(desk.listed) > 1:
-            return self._sees_opens and bool(desk.changed or desk.waiting or desk.scheduled or desk.has_voters)
+            return self._sees_opens and bool(desk.dirty or desk.waiting or desk.scheduled or desk.has_voters)
         return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
 
     def _awaits_own_exit(self) -> bool:
-        return any(map(awaits_own_exit, map(self.desk.holdings.__getitem__, self.desk.active)))
+        return any(map(awaits_own_exit, map(self.desk.instruments.__getitem__, self.desk.active)))
 
     @property
     def _sees_opens(self) -> bool:
@@ -468,7 +468,7 @@ class Engine:
             rows=self.rows,
             inputs=self.inputs_pulled,
             strategy=self.strategy.snapshot(),
-            closed=[(holding.name, bar) for holding, bar in self._closed],
+            closed=[(instrument.name, bar) for instrument, bar in self._closed],
             ticked_at=self._ticked_at,
             rows_ahead=self._rows_ahead,
         )
@@ -484,7 +484,7 @@ class Engine:
         self.exchange.restore(saved.exchange)
         self.strategy.restore(saved.strategy)
         self._pending = [(at, rank, n, decode(line)) for at, rank, n, line in saved.pending]
-        self._closed = [(self.desk.holdings[name], bar) for name, bar in saved.closed]
+        self._closed = [(self.desk.instruments[name], bar) for name, bar in saved.closed]
         self._pushed, self._ticked_at, self.rows, self.inputs_pulled = (
             saved.pushed,
             saved.ticked_at,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
-from quorum.agents.desk import Holding
+from quorum.agents.desk import InstrumentState
 from quorum.market.bars import Candle
 from quorum.market.frame import Frame
 from quorum.replay.exchange.watch import Watch
@@ -26,12 +26,14 @@ class Gateway(Protocol):
 class Strategy(Protocol):
     """The interface through which a backtest runs the user's strategy and risk file.
 
-    See `strategies.host.host.Host`.
+    See `strategies.host.host.CodeHost`.
     """
 
     due: int
 
-    def answer(self, closed: list[tuple[Holding, Candle]], now: int, journal: Callable[[Event], None], /) -> None:
+    def answer(
+        self, closed: list[tuple[InstrumentState, Candle]], now: int, journal: Callable[[Event], None], /
+    ) -> None:
         """Run the strategy on bars that closed together (none at a timeout), and pass its targets to `journal`."""
 
     def follow(self, entry: Event, events: Sequence[Event], /) -> Iterable[Event]:

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 from rich.progress import BarColumn, MofNCompleteColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
 
-from quorum.display.console import Bar
+from quorum.display.console import ProgressBar
 from quorum.display.formats import moment
 from quorum.replay.settings import Progress, Reached
 from quorum.runtime.interrupt import stopped_by_interrupt
 
 if TYPE_CHECKING:
-    from quorum.replay.run import Run
+    from quorum.replay.run import RunningReplay
     from quorum.reports.pages.results import Summary, Unlogged
 
 
-def run_with_progress(run: Run) -> Summary | Unlogged:
+def run_with_progress(run: RunningReplay) -> Summary | Unlogged:
     """Run a replay with its progress bars. Ctrl-C ends it with a partial result."""
     with replay_progress() as on_progress, asking_progress(run.stop) as on_asked:
         return run.run(on_progress, on_asked)
@@ -27,7 +27,7 @@ def run_with_progress(run: Run) -> Summary | Unlogged:
 @contextmanager
 def replay_progress() -> Iterator[Callable[[Progress], None]]:
     """Yield a function that updates a progress bar with the simulated date and events/s."""
-    bar = Bar(
+    bar = ProgressBar(
         TextColumn("{task.fields[date]}"),
         BarColumn(),
         TaskProgressColumn(),
@@ -49,7 +49,7 @@ def replay_progress() -> Iterator[Callable[[Progress], None]]:
 @contextmanager
 def asking_progress(stop: Callable[[], None]) -> Iterator[Callable[[Reached], None]]:
     """Yield a function that shows cost so far, worst-case cost to come and time left. Ctrl-C calls `stop`."""
-    bar = Bar(
+    bar = ProgressBar(
         TextColumn("asking"),
         BarColumn(),
         MofNCompleteColumn(),

@@ -30,9 +30,9 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.strategies.confined_process import TOO_SLOW, bounded
-from quorum.strategies.host.columns import Columns
+from quorum.strategies.host.columns import ColumnsCaller
 from quorum.strategies.host.errors import described
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 
 RESTARTS = 20
 """Number of restarts after consecutive market events, and as many again spread over the data."""
@@ -134,7 +134,7 @@ class _Trial:
             for row in edges:
                 with bounded(MAX_CPU_S):
                     if row in restarts:
-                        saved, run.strategy = run.strategy.snapshot(), Host(run.desk)
+                        saved, run.strategy = run.strategy.snapshot(), CodeHost(run.desk)
                         run.strategy.restore(saved)
                         if (columns := _columns_of(run)) and row + 1 not in restarts:  # else it answers as it does live
                             columns.foreseen = foreseen
@@ -153,8 +153,8 @@ class _Trial:
         self._events.append(event)
 
 
-def _columns_of(run: Backtest) -> Columns | None:
-    return run.strategy.strategy.columns if isinstance(run.strategy, Host) and run.strategy.strategy else None
+def _columns_of(run: Backtest) -> ColumnsCaller | None:
+    return run.strategy.strategy.columns if isinstance(run.strategy, CodeHost) and run.strategy.strategy else None
 
 
 def _failure(error: Exception) -> QuorumError:

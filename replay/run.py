@@ -27,7 +27,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts, RepeatedVerdicts, 
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
 from quorum.replay.provenance import this_provenance
-from quorum.replay.settings import Progress, Reached, Settings
+from quorum.replay.settings import BacktestOptions, Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.reports.measures import caveats
 from quorum.reports.measures.price_samples import PriceSampler
@@ -44,10 +44,10 @@ from quorum.storage.rundir import BOOK, LOG, RunDir, new_run
 from quorum.storage.trial_log import record_trials
 
 
-class Run:
+class RunningReplay:
     """A replay that reports progress and can be stopped."""
 
-    def __init__(self, book: Book, settings: Settings) -> None:
+    def __init__(self, book: Book, settings: BacktestOptions) -> None:
         """Open the archive and the recorded verdicts. Raises QuorumError if one is unusable. Writes nothing."""
         self.book = msgspec.json.decode(encode(book), type=Book)
         """The book as an audit will read it: a 0 that Python code gave for a float is logged as 0.0."""
@@ -125,9 +125,9 @@ class Run:
         """Request the answers that are missing from the cassette, if the book allows it."""
         book, cassette = self.book, self.settings.cassette
         if cassette and book.on_unrecorded == "ask" and any(parameters_of(book)):
-            from quorum.replay.cassette.find_questions import Span, record_span, unanswered  # noqa: PLC0415 - imports clients
+            from quorum.replay.cassette.find_questions import ArchiveSpan, record_span, unanswered  # noqa: PLC0415 - imports clients
 
-            span = Span(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
+            span = ArchiveSpan(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
             self._asked = record_span(
                 book,
                 span,

@@ -66,7 +66,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-class Settings(Sources, frozen=True, kw_only=True):
+class BacktestOptions(Sources, frozen=True, kw_only=True):
     """The options of one backtest: its input data, its output folder, and which log and report it writes."""
 
     out: Path

@@ -16,7 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.consensus import chart
-from quorum.agents.consensus.chart import Chart
+from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
@@ -37,8 +37,8 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series.warmup import SETTLED
 from quorum.storage.replay_inputs import WarmUp
 from quorum.storage.warm_up_events import less_dividends, tables_of
-from quorum.strategies.host.host import Host
-from quorum.strategies.host.inputs import Inputs
+from quorum.strategies.host.host import CodeHost
+from quorum.strategies.host.inputs import StrategyInputs
 from quorum.strategies.host.warm_up import learned
 
 TOOL_TEXTS_NS = 30 * NS_PER_DAY
@@ -89,19 +89,21 @@ class Past:
         book, periods = desk.book, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
-        for holding, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
+        for instrument, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
             learn(
-                desk, holding.market, _candles(self._less_dividends(bars, holding.name, periods.bar_s), periods.bar_s)
+                desk,
+                instrument.market,
+                _candles(self._less_dividends(bars, instrument.name, periods.bar_s), periods.bar_s),
             )
         self._continue_bars(desk)
-        if wanted := desk.derived(Chart).bars_wanted:
+        if wanted := desk.derived(PromptCharts).bars_wanted:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
-            for holding, bars in zip(desk.listed, tables, strict=False):
-                shown = self._less_dividends(bars[-wanted:], holding.name, periods.bar_s)
-                chart.learn(desk, holding, _candles(shown, periods.bar_s))
+            for instrument, bars in zip(desk.listed, tables, strict=False):
+                shown = self._less_dividends(bars[-wanted:], instrument.name, periods.bar_s)
+                chart.learn(desk, instrument, _candles(shown, periods.bar_s))
         needed = max(bars_needed(book), periods.ema_slow if book.asked else 0)
         is_warm = (
-            self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, Host) and strategy.strategy else True
+            self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, CodeHost) and strategy.strategy else True
         )
         return is_warm and all(each.market.bars >= needed for each in compress(desk.listed, self._members))
 
@@ -110,11 +112,11 @@ class Past:
 
     def _continue_bars(self, desk: Desk) -> None:
         """Hand a desk the bars that ticks or shorter bars have begun before the start."""
-        for holding, past in zip(desk.listed, self._closing[desk.bar_s].desk.listed, strict=True):
+        for instrument, past in zip(desk.listed, self._closing[desk.bar_s].desk.listed, strict=True):
             if past.market.forming:
-                holding.market.forming, holding.market.source = copy(past.market.forming), past.market.source
+                instrument.market.forming, instrument.market.source = copy(past.market.forming), past.market.source
 
-    def warm_inputs(self, inputs: Inputs) -> bool:
+    def warm_inputs(self, inputs: StrategyInputs) -> bool:
         """Warm a strategy's indicators and history. Return whether the data sufficed. Raises ArchiveError."""
         bar_s, kept = inputs.desk.bar_s, inputs.bars_of_history
         if inputs.rows and not inputs.rows.most:  # its answers may depend on every earlier bar

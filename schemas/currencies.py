@@ -78,7 +78,7 @@ def may_be_negative(instrument: str) -> bool:
     return not is_coin(instrument) and pair_of(instrument)[0] not in NATIONAL
 
 
-class Leg(NamedTuple):
+class ConversionStep(NamedTuple):
     """One step of a currency conversion: the currency pair whose price is used, and whether to multiply or divide."""
 
     place: int
@@ -87,16 +87,16 @@ class Leg(NamedTuple):
     """Whether an amount is divided by the price, as yen are by that of USD/JPY."""
 
 
-def conversion(source: str, target: str, pairs: Mapping[int, tuple[str, str]]) -> tuple[Leg, ...]:
+def conversion(source: str, target: str, pairs: Mapping[int, tuple[str, str]]) -> tuple[ConversionStep, ...]:
     """Return the currency pairs through which `source` converts to `target`.
 
     The result has one leg if `pairs` has a direct rate, two for a cross rate, and none if there is neither. `pairs`
     maps an instrument's index to its (base, quote), and earlier pairs are preferred.
     """
-    legs: dict[tuple[str, str], Leg] = {}
+    legs: dict[tuple[str, str], ConversionStep] = {}
     for place, (base, quote) in pairs.items():
-        legs.setdefault((base, quote), Leg(place, is_inverse=False))
-        legs.setdefault((quote, base), Leg(place, is_inverse=True))
+        legs.setdefault((base, quote), ConversionStep(place, is_inverse=False))
+        legs.setdefault((quote, base), ConversionStep(place, is_inverse=True))
     if direct := legs.get((source, target)):
         return (direct,)
     # A stock with the same ticker in two countries is no cross.

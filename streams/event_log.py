@@ -18,13 +18,13 @@ from quorum.streams.supervisor.restart_loop import why_failed
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
-    from quorum.reports.explain.event_search import Marks, Span
+    from quorum.reports.explain.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
-    from quorum.streams.ops.command_outcome import Outcome
-    from quorum.streams.ops.live_timelines import Follower
+    from quorum.streams.ops.command_outcome import CommandOutcome
+    from quorum.streams.ops.live_timelines import TimelineFollower
     from quorum.streams.ops.overview import Watcher
-    from quorum.streams.transports.raw_records import Record
+    from quorum.streams.transports.raw_records import RawRecord
     from quorum.streams.workers.desk.bookhost import BookHost
 
 E = TypeVar("E", bound=Event)
@@ -74,7 +74,7 @@ class BookLog(ABC):
         """Yield a book's journal in batches."""
 
     @abstractmethod
-    def inputs(self) -> Iterator[Record]:
+    def inputs(self) -> Iterator[RawRecord]:
         """Yield the records of the topics of fills, commands, verdicts and targets, each partition in order.
 
         Records that came with a book from another log are history, and are left out.
@@ -112,7 +112,7 @@ class EventLog(BookLog):
         """Return a new publisher. `clock` returns the time of writing, in ns."""
 
     @abstractmethod
-    def submit(self, command: Command, until: float) -> Outcome:
+    def submit(self, command: Command, until: float) -> CommandOutcome:
         """Write a command, and wait until it is journaled or refused. `until` is a `time.monotonic()` deadline."""
 
     # Reading
@@ -133,7 +133,7 @@ class EventLog(BookLog):
         """Yield a book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
 
     @abstractmethod
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types whose encoding contains one of the byte strings `marks`, newest first.
 
         The types must belong to one topic. `span` is a range of `observed_at` that may be used to narrow the search.
@@ -148,7 +148,7 @@ class EventLog(BookLog):
         """Return a reader of the books' current state. `newest` maps each topic to how many recent records to read."""
 
     @abstractmethod
-    def follower(self, history_s: float) -> Follower:
+    def follower(self, history_s: float) -> TimelineFollower:
         """Return a reader that keeps each book's timeline up to date, with `history_s` seconds of market data and
         texts.
         """

@@ -17,13 +17,13 @@ from quorum.schemas.errors import KafkaError, RecreatedError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TARGET_TOPICS, TARGETS, TOPIC_OF
 from quorum.streams.event_log import E, EventLog
-from quorum.streams.ops.command_outcome import NOT_SENT, Outcome
+from quorum.streams.ops.command_outcome import NOT_SENT, CommandOutcome
 from quorum.streams.ops.topic_watcher import KafkaFollower, KafkaWatcher
 from quorum.streams.transports.kafka.admin import deployment
 from quorum.streams.transports.kafka.blocked_partitions import why_commands_wait
 from quorum.streams.transports.kafka.lag import bounds_of, current_places
 from quorum.streams.transports.kafka.permissions import explain_failure
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     TIMEOUT_S,
     Reader,
@@ -37,14 +37,14 @@ from quorum.streams.transports.kafka.records import events_of, heads_of, read_ow
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.topic_check import check_topics
 from quorum.streams.transports.kafka.wire import BY_BOOK, Place
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.snapshots import restore
 from quorum.streams.workers.executor.topics import history
 from quorum.streams.workers.sequencer.intake import ADDRESSED
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
-    from quorum.reports.explain.event_search import Marks, Span
+    from quorum.reports.explain.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
     from quorum.streams.workers.desk.bookhost import BookHost
@@ -81,10 +81,10 @@ class KafkaLog(EventLog):
                 if book not in newest_position(self.kafka, partition_of(book)).seqs:
                     findings.refuse(f"the new book {book}")
 
-    def publisher(self, clock: Callable[[], int] = time.time_ns) -> Publisher:
-        return Publisher(self.kafka, clock)
+    def publisher(self, clock: Callable[[], int] = time.time_ns) -> KafkaPublisher:
+        return KafkaPublisher(self.kafka, clock)
 
-    def submit(self, command: Command, until: float) -> Outcome:
+    def submit(self, command: Command, until: float) -> CommandOutcome:
         try:
             bounds = bounds_of(self.kafka, [(JOURNAL, partition_of(command.key)), (DEAD_LETTERS, 0)])
         except KafkaError as error:
@@ -92,29 +92,29 @@ class KafkaLog(EventLog):
         try:
             self.publisher().publish([command])
         except UnconfirmedError as error:
-            return Outcome(unknown=str(error))
+            return CommandOutcome(unknown=str(error))
         try:
             return self._await_entry(command, {place: high for place, (_, high) in bounds.items()}, until)
         except self.errors as error:
-            return Outcome(unknown=str(error))
+            return CommandOutcome(unknown=str(error))
 
-    def _await_entry(self, command: Command, starts: dict[Place, int], until: float) -> Outcome:
+    def _await_entry(self, command: Command, starts: dict[Place, int], until: float) -> CommandOutcome:
         with Reader(self.kafka, starts, group="operator", reset="earliest") as reader:
             while time.monotonic() < until:
                 for message in reader.gather(POLL_S, 1_000):
                     if found := (_in_journal if reader.topic_of(message) == JOURNAL else _refusal)(message, command.id):
                         return found
-        return Outcome(blocked=why_commands_wait(self.kafka))
+        return CommandOutcome(blocked=why_commands_wait(self.kafka))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for place in self._reachable(_places(self.kafka, topic, book)):
             for message in read_back(self.kafka, *place, 0):
                 yield from _events_in([message], topic, book)
 
-    def inputs(self) -> Iterator[Record]:
+    def inputs(self) -> Iterator[RawRecord]:
         for (topic, n), (low, high) in bounds_of(self.kafka, current_places(self.kafka, ADDRESSED)).items():
             for message in read_back(self.kafka, topic, n, low, high, reached=high):
-                yield Record(topic, n, message.offset() or 0, message.timestamp()[1], message.value())
+                yield RawRecord(topic, n, message.offset() or 0, message.timestamp()[1], message.value())
 
     def inputs_read(self, book: str) -> dict[Place, int]:
         return newest_position(self.kafka, partition_of(book)).by_place()
@@ -155,7 +155,7 @@ class KafkaLog(EventLog):
         start = 0 if host is None else restore(self.kafka, partition_of(book), {book: host})[book]
         return read_journal(self.kafka, book, start)
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types that contain one of the byte strings `marks`, one partition at a time."""
         topic = TOPIC_OF[types[0]]
         for place in self._reachable(current_places(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):
@@ -240,13 +240,13 @@ def _events_in(records: Sequence[Message], topic: str, book: str) -> list[Event]
     return [each for message in records for each in events_of(message, topic) if not book or each.book == book]
 
 
-def _in_journal(message: Message, event_id: str) -> Outcome | None:
-    return next((Outcome(seq=head.seq) for head in heads_of(message) if head.id == event_id), None)
+def _in_journal(message: Message, event_id: str) -> CommandOutcome | None:
+    return next((CommandOutcome(seq=head.seq) for head in heads_of(message) if head.id == event_id), None)
 
 
-def _refusal(message: Message, event_id: str) -> Outcome | None:
+def _refusal(message: Message, event_id: str) -> CommandOutcome | None:
     """Return the refusal of the event, if this is its dead letter: the letter's key is the id of the event."""
     letter = read_own(message, RecordRefused)
     if letter is not None and letter.key == event_id[:100] and letter.position.startswith(f"{CONTROL}/"):
-        return Outcome(refused=letter.reason)
+        return CommandOutcome(refused=letter.reason)
     return None

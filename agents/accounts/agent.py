@@ -13,7 +13,7 @@ from __future__ import annotations
 from decimal import Context, Decimal
 from typing import Any
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.accounts import Balance, Purchase
 from quorum.ledger.corporate_actions import book_action
 from quorum.ledger.money import CONTEXT, ZERO, plain
@@ -38,34 +38,34 @@ def is_repeated(desk: Desk, event: Booking) -> bool:
     return False
 
 
-def book(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
+def book(desk: Desk, instrument: InstrumentState, event: Booking) -> Decimal | None:
     """Book a fill, a payment or an adjustment. If that ends a round trip, return its PnL after fees."""
     if isinstance(event, OrderFilled):
         change, fee, reason = event.quantity if event.side == "buy" else -event.quantity, event.fee, None
-        holding.filled_at = max(holding.filled_at, event.occurred_at)
+        instrument.filled_at = max(instrument.filled_at, event.occurred_at)
     elif isinstance(event, FundingPaid):
-        return _settle(desk, holding, event, event.id, event.amount, -event.amount, ZERO, event.reason or "funding")
+        return _settle(desk, instrument, event, event.id, event.amount, -event.amount, ZERO, event.reason or "funding")
     else:
         change, fee, reason = event.quantity, ZERO, event.reason
-    paid = change * event.price * holding.instrument.multiplier
-    realised = change_position(holding.position, change, paid)
-    return _settle(desk, holding, event, event.order or event.id, paid, realised, fee, reason)
+    paid = change * event.price * instrument.spec.multiplier
+    realised = change_position(instrument.position, change, paid)
+    return _settle(desk, instrument, event, event.order or event.id, paid, realised, fee, reason)
 
 
-def book_corporate_action(desk: Desk, holding: Holding, action: CorporateActionApplied) -> Decimal | None:
+def book_corporate_action(desk: Desk, instrument: InstrumentState, action: CorporateActionApplied) -> Decimal | None:
     """Book a split, a dividend or a delisting. If that ends a round trip, return its PnL after fees.
 
     A dividend counts as realized PnL. Shares that are cashed out count as sold without a fee.
     """
     if not action.held:
         return None
-    realised = book_action(holding.position, action)
-    return _settle(desk, holding, action, action.id, -action.cash, realised, ZERO, action.action)
+    realised = book_action(instrument.position, action)
+    return _settle(desk, instrument, action, action.id, -action.cash, realised, ZERO, action.action)
 
 
 def _settle(
     desk: Desk,
-    holding: Holding,
+    instrument: InstrumentState,
     event: Event,
     order: str,
     paid: Decimal,
@@ -74,24 +74,24 @@ def _settle(
     reason: Booked | None,
 ) -> Decimal | None:
     """Book what an event has paid and realized in the quote currency, and publish the position and the accounts."""
-    accounts, position, rate = desk.accounts, holding.position, None
-    currency = (type(event) is FundingPaid and event.currency) or desk.rates.foreign.get(holding.index, "")
+    accounts, position, rate = desk.accounts, instrument.position, None
+    currency = (type(event) is FundingPaid and event.currency) or desk.rates.foreign.get(instrument.index, "")
     if currency in accounts.balances:
         stated = event.rate if type(event) is OrderFilled else None  # the book may learn of a fill a bar later
         rate = plain(stated or desk.rates.of(currency, desk.pair_prices()))
-        realised, fee = _pay_abroad(desk, holding, currency, rate, paid, realised, fee)
+        realised, fee = _pay_abroad(desk, instrument, currency, rate, paid, realised, fee)
     else:
         accounts.cash -= paid + fee
     accounts.realised += realised
     accounts.fees += fee
-    desk.activate(holding)
+    desk.activate(instrument)
     request_mark(desk)
-    units = position.quantity * holding.instrument.multiplier
+    units = position.quantity * instrument.spec.multiplier
     changed = desk.emit(
         PositionChanged,
-        holding.name,
+        instrument.name,
         event.id,
-        instrument=holding.name,
+        instrument=instrument.name,
         order=order,
         quantity=plain(position.quantity),
         average_price=plain(AVERAGE.divide(position.cost, units)) if units else ZERO,
@@ -101,19 +101,25 @@ def _settle(
         total_realised_pnl=plain(accounts.realised),
         total_fees=plain(accounts.fees),
         reason=reason,
-        **(_currencies(desk, holding, rate) if accounts.balances else {}),
+        **(_currencies(desk, instrument, rate) if accounts.balances else {}),
     )
-    return holding.round_trip.book(changed)
+    return instrument.round_trip.book(changed)
 
 
 def _pay_abroad(
-    desk: Desk, holding: Holding, currency: str, rate: Decimal, paid: Decimal, realised: Decimal, fee: Decimal
+    desk: Desk,
+    instrument: InstrumentState,
+    currency: str,
+    rate: Decimal,
+    paid: Decimal,
+    realised: Decimal,
+    fee: Decimal,
 ) -> tuple[Decimal, Decimal]:
     """Pay from a foreign balance. Return the PnL and the fee in the book's currency."""
     accounts, before, (exchanged, gain) = (
         desk.accounts,
         desk.accounts.balances[currency],
-        _exchange(desk, holding, rate),
+        _exchange(desk, instrument, rate),
     )
     cash, earned = before.cash + exchanged - paid - fee, realised - fee
     realised, fee = converted(realised, rate) + gain, converted(fee, rate)
@@ -125,21 +131,23 @@ def _pay_abroad(
     return realised, fee
 
 
-def _exchange(desk: Desk, holding: Holding, rate: Decimal) -> tuple[Decimal, Decimal]:
+def _exchange(desk: Desk, instrument: InstrumentState, rate: Decimal) -> tuple[Decimal, Decimal]:
     """Exchange cash for the change in a position's cost. Return the foreign amount, and the gain on the rate."""
-    if holding.index not in desk.rates.bought_outright:
+    if instrument.index not in desk.rates.bought_outright:
         return ZERO, ZERO
-    before = desk.accounts.purchases.pop(holding.name, Purchase())
-    after, gain = before.resized(holding.position.cost - desk.rates.financed(holding.index, holding.position), rate)
+    before = desk.accounts.purchases.pop(instrument.name, Purchase())
+    after, gain = before.resized(
+        instrument.position.cost - desk.rates.financed(instrument.index, instrument.position), rate
+    )
     if after.cost:
-        desk.accounts.purchases[holding.name] = after
+        desk.accounts.purchases[instrument.name] = after
     desk.accounts.cash -= after.paid - before.paid
     return after.cost - before.cost, gain
 
 
-def _currencies(desk: Desk, holding: Holding, rate: Decimal | None) -> dict[str, Any]:
+def _currencies(desk: Desk, instrument: InstrumentState, rate: Decimal | None) -> dict[str, Any]:
     """Return the fields of `PositionChanged` that only a book with several currencies has."""
-    accounts, purchase = desk.accounts, desk.accounts.purchases.get(holding.name)
+    accounts, purchase = desk.accounts, desk.accounts.purchases.get(instrument.name)
     cash = {desk.rates.home: accounts.cash} | {currency: each.cash for currency, each in accounts.balances.items()}
     return {
         "rate": rate,
@@ -166,7 +174,7 @@ def request_mark(desk: Desk) -> None:
     if not accounts.wants_mark:
         accounts.mark_at = next_mark_at(desk)
         accounts.wants_mark = True
-        desk.wake(accounts.mark_at)
+        desk.set_timer(accounts.mark_at)
 
 
 def on_timer(desk: Desk) -> bool:
@@ -191,7 +199,7 @@ def _mark_equity(desk: Desk) -> None:
     """Publish the account's equity. The very first call publishes nothing."""
     accounts, every = desk.accounts, desk.book.mark_every_min * NS_PER_MIN
     if accounts.mark_at:
-        cash, values = desk.cash(), [desk.value(desk.holdings[name]) for name in desk.active]
+        cash, values = desk.cash(), [desk.value(desk.instruments[name]) for name in desk.active]
         equity = sum(values, cash)
         desk.emit(
             EquityMarked,

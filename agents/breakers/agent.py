@@ -13,10 +13,10 @@ from collections.abc import Sequence
 from decimal import Decimal
 
 from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable, venue, voters
-from quorum.agents.breakers.losses import pass_time as before_time_passes
+from quorum.agents.breakers.losses import before_time_passes
 from quorum.agents.breakers.strategy import give_up_waiting as on_silent_strategy
 from quorum.agents.breakers.strategy import is_awaited as is_answer_awaited
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.orders.execution_reports import is_needed
 from quorum.agents.state.orders import Order
 from quorum.ledger.corporate_actions import DELISTED
@@ -62,20 +62,25 @@ __all__ = [
 
 
 def on_market_data(
-    desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle], price_before: float, close_before: float
+    desk: Desk,
+    instrument: InstrumentState,
+    row: Row,
+    closed: Sequence[Candle],
+    price_before: float,
+    close_before: float,
 ) -> None:
     """Measure the loss and the price move that a market event brings, and expect the strategy's answer to a new bar."""
     if desk.watches_losses:
-        losses.follow_price(desk, holding, price_before)
+        losses.follow_price(desk, instrument, price_before)
     if desk.watches_prices:
-        markets.measure_row(desk, holding, row, close_before)
+        markets.measure_row(desk, instrument, row, close_before)
     if desk.awaits_answers and closed:
-        strategy.expect_answer(desk, holding)
+        strategy.expect_answer(desk, instrument)
 
 
 def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case for each kind of event
     """Measure whatever an event says about the strategy, the models or the venue."""
-    holding = desk.holdings.get(event.key)
+    instrument = desk.instruments.get(event.key)
     match event:
         case TargetsStated():
             strategy.note_answer(desk)
@@ -93,18 +98,18 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
         case ConsensusReached() | ConsensusFailed():
             voters.count_vote(desk, event)
 
-        case OrderAccepted() if holding and event.order in holding.orders.ended:
+        case OrderAccepted() if instrument and event.order in instrument.orders.ended:
             faults.report_stray_answer(desk, event, event.order)
-        case OrderAccepted() if holding:
+        case OrderAccepted() if instrument:
             board.count_rate(desk, "rejected_orders", is_bad=False)
         case DifferenceFound():
             faults.record_difference(desk, event)
-        case OtherHoldingChanged() if holding:
-            faults.record_owners_trade(desk, holding, event)
-        case CorporateActionApplied() if holding:
-            markets.restate_moves(holding, event.factor)
+        case OtherHoldingChanged() if instrument:
+            faults.record_owners_trade(desk, instrument, event)
+        case CorporateActionApplied() if instrument:
+            markets.adjust_moves(instrument, event.factor)
             if event.action == "delisting":
-                timetable.keep_flat(holding, DELISTED)
+                timetable.keep_flat(instrument, DELISTED)
 
 
 def on_timer(desk: Desk) -> None:
@@ -113,25 +118,25 @@ def on_timer(desk: Desk) -> None:
         board.trip_breached(desk)
     if desk.watches_losses:
         losses.check_equity(desk)  # before the resets, or yesterday's loss would trip its breaker again
-    if desk.breakers.constraints:
+    if desk.breakers.restrictions:
         board.reset_expired(desk)
         if desk.watches_losses:
             losses.check_equity(desk)  # a loss may have outlasted its cooldown
 
 
-def on_decision(desk: Desk, holding: Holding) -> None:
+def on_decision(desk: Desk, instrument: InstrumentState) -> None:
     """Update the restrictions on one instrument: those of its calendar and expiry, and its own circuit breakers."""
-    if holding.has_timetable:
-        timetable.follow_timetable(desk, holding)
-    if holding.doubted_fills:
-        faults.check_doubted_fills(desk, holding)
+    if instrument.has_timetable:
+        timetable.follow_timetable(desk, instrument)
+    if instrument.doubted_fills:
+        faults.check_doubted_fills(desk, instrument)
     if limit_s := desk.book.breakers.max_data_gap_s:
-        markets.measure_silence(desk, holding, limit_s)
+        markets.measure_silence(desk, instrument, limit_s)
 
-    if holding.breaches:
-        board.trip_breached(desk, holding)
-    if holding.constraints:
-        board.reset_expired(desk, holding)
+    if instrument.breaches:
+        board.trip_breached(desk, instrument)
+    if instrument.restrictions:
+        board.reset_expired(desk, instrument)
 
 
 # Fills and other reports of the venue
@@ -139,36 +144,37 @@ def on_decision(desk: Desk, holding: Holding) -> None:
 
 def allows_booking(desk: Desk, event: Booking) -> bool:
     """Return whether a fill or a payment belongs in the accounts. If it does not, halt the book and say why."""
-    holding = desk.holdings.get(event.key)
-    problem = faults.unbookable(desk, holding, event) if holding else "the book does not trade that"
+    instrument = desk.instruments.get(event.key)
+    problem = faults.unbookable(desk, instrument, event) if instrument else "the book does not trade that"
     if problem:
         board.halt(desk, event.key, f"{event.id} was not booked, because {problem}")
     return not problem
 
 
-def on_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None) -> None:
+def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
     """Compare a fill with its order and with the market, before it is booked. `order` is None if it is unknown."""
-    if problem := faults.wrong_fill(holding, fill, order):
-        board.halt(desk, holding.name, problem)
-    elif desk.began_at and fill.occurred_at < holding.market.actions.get("split", 0):
-        board.halt(desk, holding.name, "a fill in old shares was reported after its split; compare the position")
+    if problem := faults.wrong_fill(instrument, fill, order):
+        board.halt(desk, instrument.name, problem)
+    elif desk.began_at and fill.occurred_at < instrument.market.actions.get("split", 0):
+        board.halt(desk, instrument.name, "a fill in old shares was reported after its split; compare the position")
     elif order:
-        faults.doubt_price(holding, fill, order)
-        venue.measure_slippage(desk, holding, order, fill)
+        faults.doubt_price(instrument, fill, order)
+        if desk.book.breakers.max_slippage_bps:
+            venue.measure_slippage(desk, instrument, order, fill)
 
-    if fill.order in holding.orders.ended:
-        text = f"{holding.name}: an order has filled after its end. The fill is booked, and any surplus is closed"
-        desk.alert("critical", text, holding.name, "invariant")
+    if fill.order in instrument.orders.ended:
+        text = f"{instrument.name}: an order has filled after its end. The fill is booked, and any surplus is closed"
+        desk.alert("critical", text, instrument.name, "invariant")
 
 
-def on_position(desk: Desk, holding: Holding, booked: Booking, before: Decimal) -> None:
+def on_position(desk: Desk, instrument: InstrumentState, booked: Booking, before: Decimal) -> None:
     """Look at a position after a fill, a payment or an adjustment was booked. `before` is its earlier quantity."""
-    after = holding.position.quantity
+    after = instrument.position.quantity
     if isinstance(booked, OrderFilled):
         if desk.watches_losses:
-            losses.follow_fill(holding, booked)
+            losses.follow_fill(instrument, booked)
     elif after and after * before <= ZERO:
-        board.halt(desk, holding.name, f"an adjustment has turned a position of {before} into {after}")
+        board.halt(desk, instrument.name, f"an adjustment has turned a position of {before} into {after}")
 
 
 def on_round_trip(desk: Desk, pnl: Decimal) -> None:
@@ -177,7 +183,7 @@ def on_round_trip(desk: Desk, pnl: Decimal) -> None:
 
 
 def on_order_end(
-    desk: Desk, holding: Holding, event: OrderCanceled | OrderRejected | OrderExpired, order: Order | None
+    desk: Desk, instrument: InstrumentState, event: OrderCanceled | OrderRejected | OrderExpired, order: Order | None
 ) -> None:
     """Count a rejection, and alert if an entry was missed or a stop is lost. `order` is None if it had ended before."""
     if order is None:
@@ -186,32 +192,32 @@ def on_order_end(
 
     # A post-only order is expected to be refused whenever it would trade at once.
     is_rejection = isinstance(event, OrderRejected) and event.reason != NOT_RESTING and not order.is_post_only
-    if is_rejection and is_needed(holding, order):
+    if is_rejection and is_needed(instrument, order):
         board.count_rate(desk, "rejected_orders", is_bad=True)
-    if holding.orders.backoffs:
-        faults.report_refusal(desk, holding, order, is_rejection=is_rejection)
+    if instrument.orders.backoffs:
+        faults.report_refusal(desk, instrument, order, is_rejection=is_rejection)
 
     reason = event.reason if isinstance(event, OrderCanceled) else ""
     if order.terms.role == "entry":
-        text = faults.missed_entry(desk, holding, order, reason, has_expired=isinstance(event, OrderExpired))
+        text = faults.missed_entry(desk, instrument, order, reason, has_expired=isinstance(event, OrderExpired))
         if text:
-            desk.alert("warning", f"{holding.name}: {text}", holding.name)
+            desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
 
     # A stop that was too small for the venue has triggered, and an exit takes its place.
-    problem = faults.lost_stop(holding, order)
+    problem = faults.lost_stop(instrument, order)
     if problem and reason != TOO_SMALL_ALONE:
-        board.halt(desk, holding.name, problem)
+        board.halt(desk, instrument.name, problem)
 
 
-def on_split(desk: Desk, holding: Holding, split: CorporateActionTaken) -> None:
+def on_split(desk: Desk, instrument: InstrumentState, split: CorporateActionTaken) -> None:
     """Halt the book if it learns of a split only after a price in new shares, since it may have acted on that price."""
-    if holding.market.priced_at > split.occurred_at:
-        board.halt(desk, holding.name, "its split was reported after its first new price; compare the position")
+    if instrument.market.priced_at > split.occurred_at:
+        board.halt(desk, instrument.name, "its split was reported after its first new price; compare the position")
 
 
 def check_accounts(desk: Desk) -> None:
     """Halt the book if its cash and positions do not add up to its fills."""
-    if "invariant" in desk.breakers.constraints:
+    if "invariant" in desk.breakers.restrictions:
         return
     if problem := faults.unbalanced(desk):
         board.halt(desk, desk.book.name, problem)
@@ -229,8 +235,8 @@ def on_settings(desk: Desk, old: Book) -> None:
     losses.adapt(desk, old)
 
 
-def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """Lift the restrictions of an instrument's old timetable, and restart its window of fast moves if that changes."""
-    timetable.adapt(desk, holding)
+    timetable.adapt(desk, instrument)
     if not old.breakers.max_move_pct or old.breakers.move_window_min != desk.book.breakers.move_window_min:
-        markets.forget_moves(holding)
+        markets.forget_moves(instrument)

@@ -9,11 +9,11 @@ from math import inf
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions
 from quorum.agents.goals.progress import size_again
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.state.breakers import Constraint
+from quorum.agents.state.breakers import Restriction
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import EFFECTS, measured
@@ -21,30 +21,30 @@ from quorum.schemas.events.decisions import BreakerReset, BreakerResponse, Break
 from quorum.schemas.fields import as_name
 
 
-def is_open(desk: Desk, name: str, holding: Holding | None = None) -> bool:
+def is_open(desk: Desk, name: str, instrument: InstrumentState | None = None) -> bool:
     """Return whether a circuit breaker has tripped and is still in force.
 
     If the settings have since changed its response, this returns False, so that the breaker can trip with the new
     response.
     """
-    constraint = (holding or desk.breakers).constraints.get(name)
-    return constraint is not None and constraint.response == desk.book.breakers.response(name)
+    restriction = (instrument or desk.breakers).restrictions.get(name)
+    return restriction is not None and restriction.response == desk.book.breakers.response(name)
 
 
-def measure(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
+def measure(desk: Desk, name: str, value: float, instrument: InstrumentState | None = None) -> None:
     """Compare a measured value with a circuit breaker's limit, and record a breach if it is above.
 
     The breaker trips once all events with the current timestamp are processed. If it has tripped already, it is
     extended only when its cooldown ends, so that a lasting condition does not flood the log.
     """
-    limit, scope = desk.book.breakers.limit(name), holding or desk.breakers
+    limit, scope = desk.book.breakers.limit(name), instrument or desk.breakers
     if limit is None or value <= limit:
         return
-    if is_open(desk, name, holding):
-        scope.constraints[name] = replace(scope.constraints[name], last_breach=(_until(desk, name), float(value)))
+    if is_open(desk, name, instrument):
+        scope.restrictions[name] = replace(scope.restrictions[name], last_breach=(_until(desk, name), float(value)))
     else:
         scope.breaches[name] = max(float(value), scope.breaches.get(name, 0.0))
-        _touch(desk, holding)
+        _mark_dirty(desk, instrument)
 
 
 def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
@@ -69,11 +69,11 @@ def count_streak(desk: Desk, name: str, *, is_bad: bool) -> None:
             trip(desk, name, float(streaks.pop(name)))
 
 
-def trip_breached(desk: Desk, holding: Holding | None = None) -> None:
+def trip_breached(desk: Desk, instrument: InstrumentState | None = None) -> None:
     """Trip every circuit breaker for which `measure` has recorded a breach, on one instrument or on the whole book."""
-    breaches = (holding or desk.breakers).breaches
+    breaches = (instrument or desk.breakers).breaches
     for name in sorted(breaches):
-        trip(desk, name, breaches.pop(name), holding)
+        trip(desk, name, breaches.pop(name), instrument)
 
 
 def _until(desk: Desk, name: str) -> int:
@@ -82,17 +82,17 @@ def _until(desk: Desk, name: str) -> int:
     return ends.get(settings.reset(name) or "", NEVER)
 
 
-def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
+def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None = None) -> None:
     """Trip a circuit breaker on one instrument or on the whole book. If it has tripped already, extend it."""
-    is_new = not is_open(desk, name, holding)
-    if is_new and name in (holding or desk.breakers).constraints:
-        reset(desk, name, holding, "operator")
-    tripped = _open(desk, name, holding, _until(desk, name), value)
+    is_new = not is_open(desk, name, instrument)
+    if is_new and name in (instrument or desk.breakers).restrictions:
+        reset(desk, name, instrument, "operator")
+    tripped = _open(desk, name, instrument, _until(desk, name), value)
     if is_new:
         text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.response]}"
         desk.alert("critical" if tripped.response == "close" else "warning", text, tripped.key, "breaker")
     if is_new and tripped.response == "ask":  # a person must see the entries that are under way, too
-        for each in holding.listings if holding else desk.listed:
+        for each in instrument.listings if instrument else desk.listed:
             cancel_entries(desk, each, name)
             size_again(each)
 
@@ -103,7 +103,7 @@ def halt(desk: Desk, key: str, problem: str) -> None:
     `key` is the instrument or the book that the alert names. Stops and exits still work.
     """
     desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key, "invariant")
-    if "invariant" not in desk.breakers.constraints:
+    if "invariant" not in desk.breakers.restrictions:
         _open(desk, "invariant", None, NEVER)
 
 
@@ -112,36 +112,36 @@ def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
 
     If that breaker is already in force, the later end applies.
     """
-    before = desk.breakers.constraints.get(name)
+    before = desk.breakers.restrictions.get(name)
     _open(desk, name, None, max(until, before.until if before else 0), reason=as_name(reason) if reason else "")
 
 
 def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
     """Restrict the whole book at an operator's command, until an operator resumes it."""
-    desk.breakers.constraints[name] = Constraint("operator", response)
-    desk.touch_all()
+    desk.breakers.restrictions[name] = Restriction("operator", response)
+    desk.mark_all_dirty()
 
 
 def lift_all(desk: Desk) -> None:
     """Lift all restrictions of operators and breakers, and forget the failures that were counted towards a breaker."""
-    for holding in None, *desk.listed:
-        constraints = (holding or desk.breakers).constraints
-        for name, constraint in list(constraints.items()):
-            if constraint.source == "breaker":
-                reset(desk, name, holding, "operator")
-            elif constraint.source == "operator":
-                del constraints[name]
+    for instrument in None, *desk.listed:
+        restrictions = (instrument or desk.breakers).restrictions
+        for name, restriction in list(restrictions.items()):
+            if restriction.source == "breaker":
+                reset(desk, name, instrument, "operator")
+            elif restriction.source == "operator":
+                del restrictions[name]
     desk.breakers.samples.clear()
     desk.breakers.suspended.clear()
 
 
 def _open(
-    desk: Desk, name: str, holding: Holding | None, until: int, value: float = 0.0, reason: str = ""
+    desk: Desk, name: str, instrument: InstrumentState | None, until: int, value: float = 0.0, reason: str = ""
 ) -> BreakerTripped:
     response, limit = desk.book.breakers.response(name), float(desk.book.breakers.limit(name) or 0)
-    (holding or desk.breakers).constraints[name] = Constraint("breaker", response, until)
-    desk.wake(until, holding)
-    key, until = _touch(desk, holding), 0 if until == NEVER else until
+    (instrument or desk.breakers).restrictions[name] = Restriction("breaker", response, until)
+    desk.set_timer(until, instrument)
+    key, until = _mark_dirty(desk, instrument), 0 if until == NEVER else until
     return desk.emit(
         BreakerTripped,
         key,
@@ -155,65 +155,65 @@ def _open(
     )
 
 
-def reset(desk: Desk, name: str, holding: Holding | None, reason: str) -> None:
+def reset(desk: Desk, name: str, instrument: InstrumentState | None, reason: str) -> None:
     """Reset a tripped circuit breaker, which lifts its restriction on trading."""
-    response = (holding or desk.breakers).constraints.pop(name).response
+    response = (instrument or desk.breakers).restrictions.pop(name).response
     if name == "drawdown":  # a flat book would never get back within the limit
         desk.breakers.peak = desk.breakers.equity
-    for each in holding.listings if holding else desk.listed:
+    for each in instrument.listings if instrument else desk.listed:
         auctions.schedule_again(desk, each)
-    desk.emit(BreakerReset, _touch(desk, holding), desk.cause, rule=name, reason=reason, response=response)
+    desk.emit(BreakerReset, _mark_dirty(desk, instrument), desk.cause, rule=name, reason=reason, response=response)
 
 
-def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
+def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None:
     """Reset the circuit breakers whose cooldown has ended, except those whose cause persists."""
-    for name, constraint in list((holding or desk.breakers).constraints.items()):
-        if constraint.until > desk.now:
-            if holding:
-                desk.wake(constraint.until, holding)
-        elif constraint.last_breach[0] > desk.now and constraint.last_breach[1] > (
+    for name, restriction in list((instrument or desk.breakers).restrictions.items()):
+        if restriction.until > desk.now:
+            if instrument:
+                desk.set_timer(restriction.until, instrument)
+        elif restriction.last_breach[0] > desk.now and restriction.last_breach[1] > (
             desk.book.breakers.limit(name) or inf
         ):
-            _open(desk, name, holding, *constraint.last_breach)
-        elif constraint.response == "close" and _is_closing(desk, holding):
+            _open(desk, name, instrument, *restriction.last_breach)
+        elif restriction.response == "close" and _is_closing(desk, instrument):
             until = desk.now + desk.book.breakers.cooldown_min * NS_PER_MIN
-            _open(desk, name, holding, until, reason="a position is still closing")
+            _open(desk, name, instrument, until, reason="a position is still closing")
         else:
-            reset(desk, name, holding, "new_day" if desk.book.breakers.reset(name) == "day_end" else "cooldown")
+            reset(desk, name, instrument, "new_day" if desk.book.breakers.reset(name) == "day_end" else "cooldown")
 
 
-def _is_closing(desk: Desk, holding: Holding | None) -> bool:
+def _is_closing(desk: Desk, instrument: InstrumentState | None) -> bool:
     """Return whether an instrument, or any of the book's, still has a position or an entry that may fill."""
-    covered = [holding] if holding else [desk.holdings[name] for name in desk.active]
-    return any(each.reach(1) or each.reach(-1) for each in covered)
+    covered = [instrument] if instrument else [desk.instruments[name] for name in desk.active]
+    return any(each.held_or_ordered(1) or each.held_or_ordered(-1) for each in covered)
 
 
-def suspend(desk: Desk, holding: Holding) -> None:
+def suspend(desk: Desk, instrument: InstrumentState) -> None:
     """Remember the tripped circuit breakers of an instrument that is removed from the book, in case it is added again.
 
     Meanwhile the log shows them as reset.
     """
-    for name, constraint in sorted(holding.constraints.items()):
-        if constraint.source == "breaker":
-            desk.breakers.suspended.setdefault(holding.name, {})[name] = constraint
+    for name, restriction in sorted(instrument.restrictions.items()):
+        if restriction.source == "breaker":
+            desk.breakers.suspended.setdefault(instrument.name, {})[name] = restriction
             desk.emit(
-                BreakerReset, holding.name, desk.cause, rule=name, reason="operator", response=constraint.response
+                BreakerReset, instrument.name, desk.cause, rule=name, reason="operator", response=restriction.response
             )
 
 
-def reopen(desk: Desk, holding: Holding) -> None:
+def reopen(desk: Desk, instrument: InstrumentState) -> None:
     """Restore the circuit breakers that were tripped when an instrument was removed from the book,
     unless they expired.
     """
-    for name, constraint in desk.breakers.suspended.pop(holding.name, {}).items():
-        if (until := max(constraint.until, constraint.last_breach[0])) > desk.now:
-            _open(desk, name, holding, until, reason="it was open when the instrument was removed")
+    for name, restriction in desk.breakers.suspended.pop(instrument.name, {}).items():
+        if (until := max(restriction.until, restriction.last_breach[0])) > desk.now:
+            _open(desk, name, instrument, until, reason="it was open when the instrument was removed")
 
 
-def _touch(desk: Desk, holding: Holding | None) -> str:
+def _mark_dirty(desk: Desk, instrument: InstrumentState | None) -> str:
     """Decide again on what a breaker covers, and return its key."""
-    if holding:
-        desk.touch_symbol(holding)
-        return holding.name
-    desk.touch_all()
+    if instrument:
+        desk.mark_symbol_dirty(instrument)
+        return instrument.name
+    desk.mark_all_dirty()
     return desk.book.name

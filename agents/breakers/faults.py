@@ -6,7 +6,7 @@ The checks return a description of the problem, or an empty string if there is n
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.orders import Order
 from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN
@@ -30,7 +30,7 @@ MOST_MOVE = 2
 """Largest ratio between a fill's price and the recent prices, in either direction."""
 
 
-def unbookable(desk: Desk, holding: Holding, event: Booking) -> str:
+def unbookable(desk: Desk, instrument: InstrumentState, event: Booking) -> str:
     """Return why a fill or a payment must be kept out of the accounts, or an empty string if it can be booked.
 
     It may be an outside trade that does more than reduce the book's position, be in a currency without an exchange
@@ -38,9 +38,9 @@ def unbookable(desk: Desk, holding: Holding, event: Booking) -> str:
     """
     if isinstance(event, OrderFilled):
         is_others = event.order.startswith(EXTERNAL) and not forced_by(event.order)
-        if is_others and event.quantity > holding.held(-SIGN[event.side]):
+        if is_others and event.quantity > instrument.held(-SIGN[event.side]):
             return "the book owns only what it has traded itself"
-        is_known = event.order in holding.orders.working or event.order in holding.orders.protective
+        is_known = event.order in instrument.orders.working or event.order in instrument.orders.protective
         is_forgotten = event.occurred_at <= desk.accounts.fills.forgotten_at and not is_known
     elif isinstance(event, FundingPaid) and event.currency not in ("", desk.rates.home, *desk.rates.legs):
         return f"the book has no rate for {event.currency}"
@@ -49,7 +49,7 @@ def unbookable(desk: Desk, holding: Holding, event: Booking) -> str:
     return "it is older than all that the book remembers, and may be a repeat" if is_forgotten else ""
 
 
-def wrong_fill(holding: Holding, fill: OrderFilled, order: Order | None) -> str:
+def wrong_fill(instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> str:
     """Return why a fill is unexpected, such as an unknown order or an overfill; an empty string if it is normal.
 
     An unexpected fill is still booked, because the money has moved.
@@ -60,56 +60,56 @@ def wrong_fill(holding: Holding, fill: OrderFilled, order: Order | None) -> str:
         return "someone else has reduced the position" if fill.order.startswith(EXTERNAL) else "an unknown order filled"
     if fill.quantity > order.open or SIGN[fill.side] != order.terms.side:
         return f"a fill ({fill.side} {fill.quantity}) exceeds its order"
-    if order.terms.role != "entry" and fill.quantity > holding.held(-order.terms.side):
+    if order.terms.role != "entry" and fill.quantity > instrument.held(-order.terms.side):
         return "an order that may only reduce has opened a position"
     return ""
 
 
-def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
+def doubt_price(instrument: InstrumentState, fill: OrderFilled, order: Order) -> None:
     """Flag a fill for a later check if its price is far from the latest market prices and from its expected price."""
     price = float(fill.price)
-    known = holding.market.price_before, order.expected_price()
-    if _fits_recent_prices(holding, price) or any(_is_near(holding, price, each) for each in known if each):
+    known = instrument.market.price_before, order.expected_price()
+    if _fits_recent_prices(instrument, price) or any(_is_near(instrument, price, each) for each in known if each):
         return
-    is_at_next_open = fill.occurred_at == holding.market.priced_at  # where one bar opens as the last one closes
-    holding.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
+    is_at_next_open = fill.occurred_at == instrument.market.priced_at  # where one bar opens as the last one closes
+    instrument.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
 
 
-def check_doubted_fills(desk: Desk, holding: Holding) -> None:
+def check_doubted_fills(desk: Desk, instrument: InstrumentState) -> None:
     """Compare the flagged fill prices with the newest market data, and halt the book if that does not explain one."""
-    market = holding.market
+    market = instrument.market
     low, high = sorted((market.price, market.price_before or market.price))
     unexplained = [
         (filled_at, price)
-        for filled_at, price in holding.doubted_fills
-        if not (low <= price <= high or _fits_recent_prices(holding, price))
+        for filled_at, price in instrument.doubted_fills
+        if not (low <= price <= high or _fits_recent_prices(instrument, price))
     ]
 
     # A fill is reported before the bar in which it happened, so on bars it stays flagged until that bar has arrived.
     has_bars = market.row is not None and market.row[0] == BAR
-    holding.doubted_fills = [(at, price) for at, price in unexplained if has_bars and at > market.priced_at]
-    if holding.doubted_fills:
-        holding.watch_next_price()
+    instrument.doubted_fills = [(at, price) for at, price in unexplained if has_bars and at > market.priced_at]
+    if instrument.doubted_fills:
+        instrument.watch_next_price()
 
-    wrong = [price for at, price in unexplained if (at, price) not in holding.doubted_fills]
+    wrong = [price for at, price in unexplained if (at, price) not in instrument.doubted_fills]
     if wrong:
-        board.halt(desk, holding.name, f"an order filled at {wrong[0]:g} while the price was {market.price:g}")
+        board.halt(desk, instrument.name, f"an order filled at {wrong[0]:g} while the price was {market.price:g}")
 
 
-def _fits_recent_prices(holding: Holding, price: float) -> bool:
+def _fits_recent_prices(instrument: InstrumentState, price: float) -> bool:
     """Return whether a price is near any that the market has had in its latest bars, which span up to a day."""
-    market = holding.market
+    market = instrument.market
     seen = [market.price]
     if market.swing_high:
         seen += market.swing_high, market.swing_low
     if market.forming:
         seen += market.forming.high, market.forming.low
     nearest = min(max(price, min(seen)), max(seen))
-    return _is_near(holding, price, nearest)
+    return _is_near(instrument, price, nearest)
 
 
-def _is_near(holding: Holding, price: float, recent: float) -> bool:
-    tick = float(holding.instrument.tick_size or 0)
+def _is_near(instrument: InstrumentState, price: float, recent: float) -> bool:
+    tick = float(instrument.spec.tick_size or 0)
     return recent / MOST_MOVE - tick <= price <= recent * MOST_MOVE + tick or min(price, recent) <= 0.0
 
 
@@ -124,17 +124,17 @@ def unbalanced(desk: Desk) -> str:
         gaps[""] -= balance.booked
         gaps[currency] = balance.earned - balance.cash
     for name in desk.active:
-        holding, purchase = desk.holdings[name], accounts.purchases.get(name)
-        currency = "" if purchase else desk.rates.foreign.get(holding.index, "")
-        gaps[currency] -= purchase.paid if purchase else holding.position.cost
+        instrument, purchase = desk.instruments[name], accounts.purchases.get(name)
+        currency = "" if purchase else desk.rates.foreign.get(instrument.index, "")
+        gaps[currency] -= purchase.paid if purchase else instrument.position.cost
     return "cash and positions do not add up to the fills" if any(gaps.values()) else ""
 
 
-def lost_stop(holding: Holding, ended: Order) -> str:
+def lost_stop(instrument: InstrumentState, ended: Order) -> str:
     """Return an error text if the venue keeps rejecting or canceling a position's only stop, and otherwise an empty
     string.
     """
-    orders = holding.orders
+    orders = instrument.orders
     backoff, lot = orders.backoffs.get("stop"), orders.lots.get(ended.protects)
     if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSALS and lot and lot.held):
         return ""
@@ -147,15 +147,15 @@ def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
     desk.alert("critical", text, answer.key, "invariant")
 
 
-def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: bool) -> None:
+def report_refusal(desk: Desk, instrument: InstrumentState, ended: Order, *, is_rejection: bool) -> None:
     """Alert once if the venue keeps rejecting or canceling an exit, or refuses to move a stop or a take-profit."""
-    name, role = holding.name, ended.terms.role
-    backoff = holding.orders.backoffs.get("move" if ended.protects else role)
+    name, role = instrument.name, ended.terms.role
+    backoff = instrument.orders.backoffs.get("move" if ended.protects else role)
     if not backoff or backoff.seq != desk.seq:
         return
     if role == "exit" and backoff.count == MAX_REFUSALS:
         text = f"{name}: the venue has ended {MAX_REFUSALS} exits in a row, and the position is still open"
-        desk.alert("warning" if ended.open < abs(holding.position.quantity) else "critical", text, name, "invariant")
+        desk.alert("warning" if ended.open < abs(instrument.position.quantity) else "critical", text, name, "invariant")
     elif ended.level and is_rejection and backoff.count == 1:
         desk.alert(
             "warning",
@@ -164,14 +164,14 @@ def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: 
         )
 
 
-def missed_entry(desk: Desk, holding: Holding, ended: Order, reason: str, *, has_expired: bool) -> str:
+def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: str, *, has_expired: bool) -> str:
     """Return an alert text about an entry order that ended unfilled or partly filled; empty if no alert is needed.
 
     Alerts are for manual entries that expired, entries that the account cannot take, and market entries at a real venue
     that expired or fell short. `reason` is the executor's reason for ending the order.
     """
-    is_missed, ordered = has_expired and not ended.has_filled, holding.orders.lots[ended.id].ordered
-    if holding.goal.request and is_missed:
+    is_missed, ordered = has_expired and not ended.has_filled, instrument.orders.lots[ended.id].ordered
+    if instrument.goal.request and is_missed:
         return "the manual entry expired without a fill; request it again if you still want it"
     if reason.startswith(DECLINED) and not ended.is_canceling:
         return f"an entry of {ended.open:f} is dropped, because {reason.removeprefix(DECLINED)}"
@@ -180,7 +180,7 @@ def missed_entry(desk: Desk, holding: Holding, ended: Order, reason: str, *, has
         return ""
     if is_missed:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
-    is_thin = ended.has_filled and holding.held(ended.terms.side) < ended.open
+    is_thin = ended.has_filled and instrument.held(ended.terms.side) < ended.open
     why = reason if reason == NO_POWER else "the market may be too thin" if is_thin else ""
     return why and f"an entry ended at {ordered - ended.open:f} of {ordered:f}; {why}"
 
@@ -196,9 +196,9 @@ def record_difference(desk: Desk, event: DifferenceFound) -> None:
         desk.alert(severity, f"{event.key}: {event.text}. {event.advice}", event.key, "invariant")
 
 
-def record_owners_trade(desk: Desk, holding: Holding, event: OtherHoldingChanged) -> None:
+def record_owners_trade(desk: Desk, instrument: InstrumentState, event: OtherHoldingChanged) -> None:
     """Warn when the account's owner trades against the book's position, since they may have meant to close it."""
-    if event.reason == "trade" and (held := holding.position.quantity) * event.quantity < ZERO:
+    if event.reason == "trade" and (held := instrument.position.quantity) * event.quantity < ZERO:
         text = (
             f"{event.key}: someone else has traded {event.quantity}. That counts as the owner's, and the book still"
             f" holds {held}; if it was meant to close the position, run `quorum control write-off`"

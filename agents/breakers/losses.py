@@ -12,7 +12,7 @@ import numpy as np
 
 from quorum.agents.breakers.board import is_open, trip
 from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.ledger.order_states import SIGN
 from quorum.market.frame import Floats, Ints
@@ -23,16 +23,16 @@ from quorum.schemas.events.execution import OrderFilled
 SLOT_NS = NS_PER_DAY // SLOTS
 
 
-def follow_price(desk: Desk, holding: Holding, before: float) -> None:
+def follow_price(desk: Desk, instrument: InstrumentState, before: float) -> None:
     """Update the running estimate of equity after an instrument's price has moved from `before`.
 
     If the estimate is below a loss limit, schedule an immediate check of the breakers.
     """
     state = desk.breakers
-    if holding.name in desk.active:
-        state.equity += state.units.get(holding.name, 0.0) * (holding.market.price - before)
-    if holding.index in desk.rates.converted_by or holding.entered[1] != 1.0:
-        holding.entered = holding.entered[0], _multiple(holding)
+    if instrument.name in desk.active:
+        state.equity += state.units.get(instrument.name, 0.0) * (instrument.market.price - before)
+    if instrument.index in desk.rates.converted_by or instrument.entered[1] != 1.0:
+        instrument.entered = instrument.entered[0], _multiple(instrument)
         _estimate(desk)
     if state.equity < state.floor:
         desk.decide_at(desk.now)
@@ -62,23 +62,26 @@ def follow_ticks(desk: Desk, gains: Floats, times: Ints) -> int:
     return count
 
 
-def follow_fill(holding: Holding, fill: OrderFilled) -> None:
+def follow_fill(instrument: InstrumentState, fill: OrderFilled) -> None:
     """Value a newly filled quantity at its fill price until a newer market price arrives.
 
     Otherwise a purchase after an upward gap would be valued at the old price, and look like a loss.
     """
-    market, held = holding.market, holding.held(SIGN[fill.side])
+    market, held = instrument.market, instrument.held(SIGN[fill.side])
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
         share = min(float(fill.quantity / held), 1.0)
-        holding.entered = market.priced_at, share * float(fill.price) / market.price + (1 - share) * _multiple(holding)
+        instrument.entered = (
+            market.priced_at,
+            share * float(fill.price) / market.price + (1 - share) * _multiple(instrument),
+        )
 
 
-def _multiple(holding: Holding) -> float:
-    priced_at, multiple = holding.entered
-    return multiple if priced_at == holding.market.priced_at else 1.0
+def _multiple(instrument: InstrumentState) -> float:
+    priced_at, multiple = instrument.entered
+    return multiple if priced_at == instrument.market.priced_at else 1.0
 
 
-def pass_time(desk: Desk, until: int) -> None:
+def before_time_passes(desk: Desk, until: int) -> None:
     """Note that the present equity lasts until a later time, in ns.
 
     A punctual backtest sets no timer for the end of the day, so its daily loss restarts here.
@@ -125,7 +128,7 @@ def check_equity(desk: Desk) -> None:
     if desk.now >= state.day_end:
         state.day_start, state.day_end = state.equity, desk.day_end()
         if not desk.is_punctual:
-            desk.wake(state.day_end)
+            desk.set_timer(state.day_end)
     set_floor(desk)
 
 
@@ -176,12 +179,12 @@ def _estimate(desk: Desk) -> None:
 
     desk.breakers.units = {}
     for name in desk.active:
-        holding = desk.holdings[name]
-        units = float(holding.position.quantity) * float(holding.instrument.multiplier)
-        if holding.index in desk.rates.foreign:
-            units *= float(desk.rates.at(holding.index, prices))
+        instrument = desk.instruments[name]
+        units = float(instrument.position.quantity) * float(instrument.spec.multiplier)
+        if instrument.index in desk.rates.foreign:
+            units *= float(desk.rates.at(instrument.index, prices))
         desk.breakers.units[name] = units
-        equity += units * holding.market.price * _multiple(holding)
+        equity += units * instrument.market.price * _multiple(instrument)
     desk.breakers.equity = equity
 
 

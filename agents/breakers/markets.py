@@ -4,72 +4,72 @@ from __future__ import annotations
 
 from quorum.agents.breakers import board
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.market.frame import BAR, QUOTE, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 
-def measure_row(desk: Desk, holding: Holding, row: Row, close_before: float) -> None:
+def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before: float) -> None:
     """Check a bar, trade or quote against the breakers on price moves and spreads.
 
     `close_before` is the prior close.
     """
     kind, _, _, _, _, values, _ = row
-    settings, market = desk.book.breakers, holding.market
+    settings, market = desk.book.breakers, instrument.market
     if settings.flash_move_pct and close_before and market.close != close_before:
-        board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), holding)
+        board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument)
     if kind == QUOTE and market.price:
-        board.measure(desk, "spread", 10_000.0 * (values[1] - values[0]) / abs(market.price), holding)
+        board.measure(desk, "spread", 10_000.0 * (values[1] - values[0]) / abs(market.price), instrument)
     if settings.max_move_pct:
-        board.measure(desk, "fast_move", _move_pct(desk, holding, row), holding)
+        board.measure(desk, "fast_move", _move_pct(desk, instrument, row), instrument)
 
 
-def _move_pct(desk: Desk, holding: Holding, row: Row) -> float:
+def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
     """Add a row to the window, and return the largest fall or rise that ends in it.
 
     A bar does not say whether its high or its low came first. Its range counts as a fall, the smaller percentage.
     """
     kind, _, _, occurred_at, observed_at, values, _ = row
-    first, high, low, close = values[:4] if kind == BAR else [holding.market.price] * 4
+    first, high, low, close = values[:4] if kind == BAR else [instrument.market.price] * 4
     slot_ns, ended_at = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS, min(occurred_at, observed_at)
     slot = ended_at // slot_ns
-    top, bottom = max(highest(holding.highs, slot), high), min(-highest(holding.lows, slot), first)
+    top, bottom = max(highest(instrument.highs, slot), high), min(-highest(instrument.lows, slot), first)
     if kind == BAR:
-        remember(holding.highs, began := (ended_at - int(values[5])) // slot_ns, high)
-        remember(holding.lows, began, -low)
-    remember(holding.highs, slot, close)
-    remember(holding.lows, slot, -close)
+        remember(instrument.highs, began := (ended_at - int(values[5])) // slot_ns, high)
+        remember(instrument.lows, began, -low)
+    remember(instrument.highs, slot, close)
+    remember(instrument.lows, slot, -close)
     return max(fall_pct(low, top), -fall_pct(high, bottom), -fall_pct(close, low))
 
 
-def follow_ticks(holding: Holding, high: float, low: float) -> None:
+def follow_ticks(instrument: InstrumentState, high: float, low: float) -> None:
     """Add the range of many ticks to the present slot of the fast-move breaker. None of them may be a fast move."""
-    remember(holding.highs, holding.highs[-1][0], high)
-    remember(holding.lows, holding.lows[-1][0], -low)
+    remember(instrument.highs, instrument.highs[-1][0], high)
+    remember(instrument.lows, instrument.lows[-1][0], -low)
 
 
-def forget_moves(holding: Holding) -> None:
+def forget_moves(instrument: InstrumentState) -> None:
     """Clear the recent highs and lows of the fast-move breaker, so that it starts again from the next price."""
-    holding.highs, holding.lows = [], []
+    instrument.highs, instrument.lows = [], []
 
 
-def restate_moves(holding: Holding, factor: float) -> None:
+def adjust_moves(instrument: InstrumentState, factor: float) -> None:
     """Adjust the fast-move breaker's recent prices for a split or a dividend, so that it does not see a crash."""
-    for peaks in holding.highs, holding.lows:
+    for peaks in instrument.highs, instrument.lows:
         peaks[:] = [(slot, price * factor) for slot, price in peaks]
 
 
-def measure_silence(desk: Desk, holding: Holding, limit_s: int) -> None:
+def measure_silence(desk: Desk, instrument: InstrumentState, limit_s: int) -> None:
     """Check how long an instrument has had no data in the current session, and set a timer for when that exceeds the
     limit.
     """
-    now, too_long, calendar = desk.now, (limit_s + 1) * NS_PER_S, holding.entry_hours or holding.calendar
-    is_idle = holding.is_gone or EXPIRING in holding.constraints or NOT_CURRENT in holding.constraints
-    since = now if is_idle and not holding.position.quantity else holding.market.seen_at or now
+    now, too_long, calendar = desk.now, (limit_s + 1) * NS_PER_S, instrument.entry_hours or instrument.calendar
+    is_idle = instrument.is_gone or EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
+    since = now if is_idle and not instrument.position.quantity else instrument.market.seen_at or now
     while calendar and now - since >= too_long and calendar.closes_at(since) <= now:
         since = calendar.next_open(since)
     if now - since >= too_long:
-        board.measure(desk, "data_gap", (now - since) // NS_PER_S, holding)
+        board.measure(desk, "data_gap", (now - since) // NS_PER_S, instrument)
         since = now
-    desk.wake(since + too_long, holding)
+    desk.set_timer(since + too_long, instrument)

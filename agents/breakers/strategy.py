@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.breakers import AwaitedAnswers, AwaitedBars
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import LATE_BARS
@@ -16,15 +16,15 @@ ANSWER_WITHIN_NS = 60 * NS_PER_S
 """Time that a live strategy has for a bar, and a risk file for an entry."""
 
 
-def expect_answer(desk: Desk, holding: Holding) -> None:
+def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
     """Start the timeout within which a live strategy must respond to a bar that has just closed."""
     answers = desk.awaited
     answers.bar_seq = desk.seq
-    awaited = answers.unanswered.setdefault(holding.name, AwaitedBars(desk.now))
+    awaited = answers.unanswered.setdefault(instrument.name, AwaitedBars(desk.now))
     awaited.bars = [bar for bar in awaited.bars if _is_fresh(desk, bar[1])]
     awaited.bars.append((desk.seq, desk.now))
     awaited.has_fresh_answer = False
-    if answers.overdue_at == NEVER and not desk.breakers.constraints.keys() & {SILENT, "rule"}:
+    if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT, "rule"}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
         desk.decide_by(answers.overdue_at)
 
@@ -45,7 +45,7 @@ def note_answer(desk: Desk) -> None:
 
     overdue_at = min((each.since + ANSWER_WITHIN_NS for each in answers.unanswered.values()), default=NEVER)
     answers.overdue_at = max(answers.overdue_at, overdue_at)
-    if SILENT in desk.breakers.constraints and overdue_at > desk.now:
+    if SILENT in desk.breakers.restrictions and overdue_at > desk.now:
         answers.overdue_at = overdue_at
         board.reset(desk, SILENT, None, "answered")
         desk.alert("info", "the strategy answers again")
@@ -57,7 +57,7 @@ def _is_fresh(desk: Desk, closed_at: int) -> bool:
     return closed_at >= desk.breakers.catching_up_until and desk.now - closed_at < min(longest_ns, ANSWER_WITHIN_NS)
 
 
-def is_awaited(desk: Desk, holding: Holding) -> bool:
+def is_awaited(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether trading in an instrument waits for the strategy's response to a bar.
 
     Only a portfolio also waits for responses to other instruments' bars. A rule must not: with many instruments, some
@@ -68,7 +68,7 @@ def is_awaited(desk: Desk, holding: Holding) -> bool:
         return False
     if desk.book.has_portfolio:
         return not all(each.has_fresh_answer for each in answers.unanswered.values())
-    awaited = answers.unanswered.get(holding.lead.name)
+    awaited = answers.unanswered.get(instrument.lead.name)
     return awaited is not None and not awaited.has_fresh_answer
 
 
@@ -121,5 +121,5 @@ def wait_again(desk: Desk) -> None:
 def forget_strategy(desk: Desk) -> None:
     """Stop waiting for the answers of a strategy that was replaced, and lift the halt for its silence."""
     desk.awaited = AwaitedAnswers()
-    if SILENT in desk.breakers.constraints:
+    if SILENT in desk.breakers.restrictions:
         board.reset(desk, SILENT, None, "operator")

@@ -2,90 +2,90 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.policy.rejections import DAY_IS_ENDING, EXPIRING, NO_MEMBER, NOT_CURRENT
-from quorum.agents.state.breakers import Constraint
+from quorum.agents.state.breakers import Restriction
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.corporate_actions import DELISTED
 from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
-_FLAT = Constraint("calendar", "close")
+_FLAT = Restriction("calendar", "close")
 
 
-def follow_timetable(desk: Desk, holding: Holding) -> None:
+def follow_timetable(desk: Desk, instrument: InstrumentState) -> None:
     """Set or lift the scheduled reasons to keep an instrument flat, and set a timer for the next change."""
-    instrument = holding.instrument
-    if instrument.kept_flat:
-        keep_flat(holding, instrument.kept_flat)
-    if instrument.member:
-        _follow_membership(desk, holding)
-    if instrument.expiry:
-        _follow_expiry(desk, holding)
+    spec = instrument.spec
+    if spec.kept_flat:
+        keep_flat(instrument, spec.kept_flat)
+    if spec.member:
+        _follow_membership(desk, instrument)
+    if spec.expiry:
+        _follow_expiry(desk, instrument)
     if desk.book.strategy.flat_before_close_min:
-        start, end = flat_span(desk, holding)
+        start, end = flat_span(desk, instrument)
         is_ending = desk.now >= start
-        keep_flat(holding, DAY_IS_ENDING, is_on=is_ending)
-        desk.wake(end if is_ending else start, holding)
+        keep_flat(instrument, DAY_IS_ENDING, is_on=is_ending)
+        desk.set_timer(end if is_ending else start, instrument)
 
 
-def _follow_membership(desk: Desk, holding: Holding) -> None:
+def _follow_membership(desk: Desk, instrument: InstrumentState) -> None:
     """Keep an instrument flat while it is outside the universe, such as an index that it has yet to join."""
-    instrument = holding.instrument
-    keep_flat(holding, NO_MEMBER, is_on=not instrument.is_member(desk.now))
-    changes = (at * NS_PER_S for at in instrument.member_times)
-    desk.wake(next((at for at in changes if at > desk.now), NEVER), holding)
+    spec = instrument.spec
+    keep_flat(instrument, NO_MEMBER, is_on=not spec.is_member(desk.now))
+    changes = (at * NS_PER_S for at in spec.member_times)
+    desk.set_timer(next((at for at in changes if at > desk.now), NEVER), instrument)
 
 
-def _follow_expiry(desk: Desk, future: Holding) -> None:
+def _follow_expiry(desk: Desk, future: InstrumentState) -> None:
     """Keep a future flat until the book has left the contract before it, and again from its own day to close."""
-    instrument = future.instrument
+    instrument = future.spec
     before = desk.predecessors.get(future.name)
     keep_flat(future, NOT_CURRENT, is_on=before is not None and not is_left(desk, before))
     if desk.now < instrument.closes_at:
-        desk.wake(instrument.closes_at, future)
+        desk.set_timer(instrument.closes_at, future)
         return
 
     keep_flat(future, EXPIRING)
     if future.orders.working and desk.now < instrument.expires_at:  # from then on they cannot fill; see `is_left`
-        desk.wake(instrument.expires_at, future)
+        desk.set_timer(instrument.expires_at, future)
 
 
-def keep_flat(holding: Holding, reason: str, *, is_on: bool = True) -> None:
+def keep_flat(instrument: InstrumentState, reason: str, *, is_on: bool = True) -> None:
     """Turn on or off one named reason why an instrument must have no position."""
     if is_on:
-        holding.constraints[reason] = _FLAT
+        instrument.restrictions[reason] = _FLAT
     else:
-        holding.constraints.pop(reason, None)
+        instrument.restrictions.pop(reason, None)
 
 
-def is_left(desk: Desk, future: Holding) -> bool:
+def is_left(desk: Desk, future: InstrumentState) -> bool:
     """Return whether the book is out of an expiring future: it is due to be closed, and no position or
     entry is left.
     """
-    if desk.now >= future.instrument.expires_at:  # an entry that the venue has not ended can no longer fill
+    if desk.now >= future.spec.expires_at:  # an entry that the venue has not ended can no longer fill
         return not future.position.quantity
-    is_due = desk.now >= future.instrument.closes_at or EXPIRING in future.constraints
-    return is_due and not (future.reach(1) or future.reach(-1))
+    is_due = desk.now >= future.spec.closes_at or EXPIRING in future.restrictions
+    return is_due and not (future.held_or_ordered(1) or future.held_or_ordered(-1))
 
 
-def flat_span(desk: Desk, holding: Holding) -> tuple[int, int]:
+def flat_span(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:
     """Return the current or next period around a day's close in which `flat_before_close_min` forbids positions."""
     minutes, grace = desk.book.strategy.flat_before_close_min, LATE_BAR_S * NS_PER_S
-    if not (holding.calendar and minutes):
+    if not (instrument.calendar and minutes):
         return NEVER, NEVER
-    close = holding.calendar.next_close(desk.now - grace)
+    close = instrument.calendar.next_close(desk.now - grace)
     return close - minutes * NS_PER_MIN, close + grace
 
 
-def adapt(desk: Desk, holding: Holding) -> None:
+def adapt(desk: Desk, instrument: InstrumentState) -> None:
     """Lift the restrictions that came from the old settings. The next decision imposes those of the new ones."""
     # A delisting is no setting, and a roll that has begun is not undone.
     lasting = {DELISTED}
-    if holding.name in desk.predecessors:
+    if instrument.name in desk.predecessors:
         lasting.add(NOT_CURRENT)
-    if holding.instrument.roll_to:
+    if instrument.spec.roll_to:
         lasting.add(EXPIRING)
-    holding.constraints = {
-        name: each for name, each in holding.constraints.items() if each.source != "calendar" or name in lasting
+    instrument.restrictions = {
+        name: each for name, each in instrument.restrictions.items() if each.source != "calendar" or name in lasting
     }

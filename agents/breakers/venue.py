@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.orders import Order
 from quorum.schemas.events.execution import OrderFilled
 
 
-def measure_slippage(desk: Desk, holding: Holding, order: Order, fill: OrderFilled) -> None:
+def measure_slippage(desk: Desk, instrument: InstrumentState, order: Order, fill: OrderFilled) -> None:
     """Check a fill's slippage from the expected price against the slippage breaker.
 
     Price improvement never trips it.
     """
-    if desk.book.breakers.max_slippage_bps and (expected := order.expected_price()):
+    if expected := order.expected_price():
         worse_bps = 10_000.0 * order.terms.side * (float(fill.price) - expected) / abs(expected)
-        board.measure(desk, "slippage", worse_bps, holding)
+        board.measure(desk, "slippage", worse_bps, instrument)

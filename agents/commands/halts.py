@@ -6,10 +6,10 @@ import msgspec
 
 from quorum.agents.breakers import board, losses, markets, strategy
 from quorum.agents.desk import Desk
-from quorum.agents.goals import authors, progress
+from quorum.agents.goals import progress, sources
 from quorum.agents.orders import agent as orders
 from quorum.agents.policy.setting_changes import limits_with
-from quorum.agents.risk import permits, reviews
+from quorum.agents.risk import approvals, reviews
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -29,22 +29,22 @@ def kill(desk: Desk, command: KillSwitchPulled) -> None:
     """Close all positions, and keep the book flat."""
     board.impose(desk, "kill switch", "close")
     desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
-    for holding in desk.listed:
-        permits.end_all(desk, holding, "kill switch")
+    for instrument in desk.listed:
+        approvals.end_all(desk, instrument, "kill switch")
 
 
 def resume(desk: Desk, command: BookResumed) -> None:
     """Carry out an operator's resume: lift pauses and tripped breakers, and measure losses from the current equity."""
     board.lift_all(desk)
     losses.start_afresh(desk)
-    for holding in desk.listed:
-        markets.forget_moves(holding)
-        orders.on_resume(holding)
+    for instrument in desk.listed:
+        markets.forget_moves(instrument)
+        orders.on_resume(instrument)
     strategy.wait_again(desk)
-    authors.forget_epoch(desk)
+    sources.forget_epoch(desk)
 
     desk.alert("info", f"resumed by {command.operator}: {command.reason}")
-    desk.touch_all()
+    desk.mark_all_dirty()
 
 
 def change_limits(desk: Desk, command: RulesChanged) -> None:
@@ -62,11 +62,11 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
 
     listed = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
     desk.alert("info", f"limits changed by {command.operator}: {listed}{command.reason and f' ({command.reason})'}")
-    for holding in desk.listed:
-        orders.cancel_entries(desk, holding, "new limits")
-        progress.size_again(holding)
+    for instrument in desk.listed:
+        orders.cancel_entries(desk, instrument, "new limits")
+        progress.size_again(instrument)
     reviews.scale_again(desk)
-    desk.touch_all()
+    desk.mark_all_dirty()
 
 
 def propose_limits(desk: Desk, command: RulesProposed) -> None:

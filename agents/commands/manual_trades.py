@@ -12,22 +12,22 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.commands.positions import not_traded
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import manual, progress
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.reconciliation import missing_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_old
 from quorum.agents.policy.rejections import Denial
 from quorum.agents.policy.sizing import SIDE_OF
 from quorum.agents.policy.suggested_levels import FARTHEST
-from quorum.agents.risk import decisions, permits
+from quorum.agents.risk import approvals, decisions
 from quorum.agents.risk.entries import dry_run
 from quorum.agents.state.goals import SizedLeg
-from quorum.agents.state.orders import Terms
-from quorum.agents.state.risk import Permit
+from quorum.agents.state.orders import OrderTerms
+from quorum.agents.state.risk import PendingApproval
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.ledger.position import sign
 from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRequested, TradeWithdrawn
@@ -35,13 +35,13 @@ from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRe
 
 def request(desk: Desk, event: TradeRequested) -> None:
     """Start the manual trade that an operator has requested, or report why it is refused."""
-    holding = desk.holdings.get(event.instrument)
-    if (objection := _forbidden(desk, event) or _objection(desk, holding, event)) or holding is None:
+    instrument = desk.instruments.get(event.instrument)
+    if (objection := _forbidden(desk, event) or _objection(desk, instrument, event)) or instrument is None:
         desk.refuse(f"nothing was traded for {event.operator}: {objection}")
         return
-    if event.target == "flat" and (before := desk.predecessors.get(holding.name)):
-        holding = before if before.trade and before.trade.rolled else holding  # the position is on its way here
-    _try_out(desk, holding, event, None)
+    if event.target == "flat" and (before := desk.predecessors.get(instrument.name)):
+        instrument = before if before.trade and before.trade.rolled else instrument  # the position is on its way here
+    _try_out(desk, instrument, event, None)
 
 
 def _forbidden(desk: Desk, event: TradeRequested) -> str:
@@ -53,17 +53,19 @@ def _forbidden(desk: Desk, event: TradeRequested) -> str:
     return ""
 
 
-def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> str:
-    if holding is None:
+def _objection(desk: Desk, instrument: InstrumentState | None, event: TradeRequested) -> str:
+    if instrument is None:
         return not_traded(desk, event.instrument)
     if is_old(event):
         return TOO_OLD
-    if event.seen_position and (changed := changed_since(holding.name, event.seen_position, holding.position.quantity)):
+    if event.seen_position and (
+        changed := changed_since(instrument.name, event.seen_position, instrument.position.quantity)
+    ):
         return changed
-    if not holding.market.price:
+    if not instrument.market.price:
         return f"the book has no price of {event.instrument} yet; check its feed"
     if event.target != "flat":
-        return _entry_objection(desk, holding, event)
+        return _entry_objection(desk, instrument, event)
     has_terms = event.max_quantity or event.limit_price or event.stop_price or event.take_profit_price
     return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
 
@@ -80,12 +82,12 @@ def in_words(position: Decimal) -> str:
     return f"{'long' if position > 0 else 'short'} {abs(position):f}" if position else "flat"
 
 
-def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str:
-    price, missing, instrument = holding.market.price, desk.book.features.atr - holding.market.bars, holding.instrument
-    if instrument.kept_flat or is_delisted(holding):
-        setting = "closing" if instrument.closing else "traded: false"
-        return f"{event.instrument} is {f'set to `{setting}`' if instrument.kept_flat else 'delisted'}"
-    if holding.reach(SIDE_OF[event.target]):
+def _entry_objection(desk: Desk, instrument: InstrumentState, event: TradeRequested) -> str:
+    price, missing, spec = instrument.market.price, desk.book.features.atr - instrument.market.bars, instrument.spec
+    if spec.kept_flat or is_delisted(instrument):
+        setting = "closing" if spec.closing else "traded: false"
+        return f"{event.instrument} is {f'set to `{setting}`' if spec.kept_flat else 'delisted'}"
+    if instrument.held_or_ordered(SIDE_OF[event.target]):
         return f"the book is already {event.target}, or has such an entry, and cannot add; request `flat` first"
     if not event.stop_price and not desk.book.sets_stop:
         return "a manual position needs a stop; give a stop price, or set `exits.stop_pct`"
@@ -101,86 +103,104 @@ def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str
     return ""
 
 
-def _try_out(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> None:
+def _try_out(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> None:
     """Try a request as the goal, and put the old goal back unless it may go ahead now.
 
     `consent` is a person's confirmation of the request, if it has been given.
     """
-    old_goal = holding.goal
-    old_trade = holding.trade
-    is_wanted = bool(old_goal.side or old_goal.adds or manual.strategy_side(desk, holding))
-    manual.adopt_request(desk, holding, event)
+    old_goal = instrument.goal
+    old_trade = instrument.trade
+    is_wanted = bool(old_goal.side or old_goal.resting_entries or manual.strategy_side(desk, instrument))
+    manual.adopt_request(desk, instrument, event)
     if event.target == "flat":
-        goes_ahead = _may_exit(desk, holding, event, consent, is_wanted=is_wanted)
+        goes_ahead = _may_exit(desk, instrument, event, consent, is_wanted=is_wanted)
     else:
-        goes_ahead = _may_enter(desk, holding, event, consent)
+        goes_ahead = _may_enter(desk, instrument, event, consent)
     if not goes_ahead:
-        manual.use_goal(holding, old_goal, old_trade)
+        manual.use_goal(instrument, old_goal, old_trade)
         return
 
     # What the old goal still waits for is rejected in its own name, before the request takes its place.
-    new_goal = holding.goal
-    manual.use_goal(holding, old_goal, holding.trade)
-    _reject_unsent(desk, holding, Denial("a newer proposal takes its place"))
-    permits.end_all(desk, holding, "a newer proposal takes its place")
-    manual.use_goal(holding, new_goal, holding.trade)
+    new_goal = instrument.goal
+    manual.use_goal(instrument, old_goal, instrument.trade)
+    _reject_unsent(desk, instrument, Denial("a newer proposal takes its place"))
+    approvals.end_all(desk, instrument, "a newer proposal takes its place")
+    manual.use_goal(instrument, new_goal, instrument.trade)
     if consent and new_goal.entries:
-        permits.keep_consent(holding, consent)
+        approvals.keep_consent(instrument, consent)
 
 
-def _may_exit(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None, *, is_wanted: bool) -> bool:
-    side = 1 if holding.reach(1) > holding.reach(-1) else -1
-    quantity, must_ask = holding.reach(side), event.needs_confirmation and not consent
+def _may_exit(
+    desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None, *, is_wanted: bool
+) -> bool:
+    side = 1 if instrument.held_or_ordered(1) > instrument.held_or_ordered(-1) else -1
+    quantity, must_ask = instrument.held_or_ordered(side), event.needs_confirmation and not consent
     if not must_ask and (quantity or is_wanted):
-        if not _needs_exit(desk, holding):
-            text = f"{event.operator} keeps {holding.name} flat until the strategy's next signal; no order was needed"
+        if not _needs_exit(desk, instrument):
+            text = (
+                f"{event.operator} keeps {instrument.name} flat until the strategy's next signal; no order was needed"
+            )
             desk.alert("info", text)
         return True
     proposal = (
         consent.proposal
         if consent
-        else decisions.propose_exit(desk, holding, Terms("exit", -side), needs_confirmation=must_ask).id
+        else decisions.propose_exit(desk, instrument, OrderTerms("exit", -side), needs_confirmation=must_ask).id
     )
     if quantity:
-        _ask(desk, holding, event, SizedLeg(-side, 0.0), quantity, proposal)
+        _ask(desk, instrument, event, SizedLeg(-side, 0.0), quantity, proposal)
     else:
-        decisions.log_rejection(desk, holding, proposal, Denial("already flat"), event.id, ZERO)
+        decisions.log_rejection(desk, instrument, proposal, Denial("already flat"), event.id, ZERO)
     return False
 
 
-def _needs_exit(desk: Desk, holding: Holding) -> bool:
+def _needs_exit(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the goal calls for an exit that is not under way."""
-    return bool(wanted_exits(desk, holding).keys() - {order.terms for order in holding.orders.working.values()})
+    return bool(wanted_exits(desk, instrument).keys() - {order.terms for order in instrument.orders.working.values()})
 
 
-def _may_enter(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> bool:
-    denial = size_entries(desk, holding, max(desk.equity(), ZERO))
+def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> bool:
+    denial = size_entries(desk, instrument, max(desk.equity(), ZERO))
     if desk.now < desk.breakers.catching_up_until:
         denial = Denial("breaker", "backlog")
-    [leg] = holding.goal.entries
-    terms = Terms("entry", leg.side, leg.limit)
+    [leg] = instrument.goal.entries
+    terms = OrderTerms("entry", leg.side, leg.limit)
     proposal = consent.proposal if consent else ""
-    entry = Missing(holding, leg, terms, leg.quantity, leg.stop, leg.take_profit, proposal=proposal)
+    entry = OrderIntent(instrument, leg, terms, leg.quantity, leg.stop, leg.take_profit, proposal=proposal)
 
     cut = denial or dry_run(desk, entry)
     if isinstance(cut, Denial):
-        decisions.log_rejected_entry(desk, holding, entry, cut)
-    elif consent or not (event.needs_confirmation or permits.needs_person(desk, holding, leg.side, cut)):
+        decisions.log_rejected_entry(desk, instrument, entry, cut)
+    elif consent or not (event.needs_confirmation or approvals.needs_person(desk, instrument, leg.side, cut)):
         return True
     else:
-        _ask(desk, holding, event, leg, cut.quantity, decisions.propose(desk, holding, entry, needs_confirmation=True))
+        _ask(
+            desk,
+            instrument,
+            event,
+            leg,
+            cut.quantity,
+            decisions.propose(desk, instrument, entry, needs_confirmation=True),
+        )
     return False
 
 
-def _ask(desk: Desk, holding: Holding, event: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal: str) -> None:
-    if holding.permits.manual:
-        decisions.log_rejection(desk, holding, proposal, Denial("another request awaits confirmation"), event.id, ZERO)
+def _ask(
+    desk: Desk, instrument: InstrumentState, event: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal: str
+) -> None:
+    if instrument.pending.manual:
+        decisions.log_rejection(
+            desk, instrument, proposal, Denial("another request awaits confirmation"), event.id, ZERO
+        )
         return
-    unit, closes = desk.unit(holding, max(leg.price, exact(holding.market.price))), holding.reach(-leg.side)
-    permit = permits.ask_person(
-        desk, holding, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
+    unit, closes = (
+        desk.unit(instrument, max(leg.price, exact(instrument.market.price))),
+        instrument.held_or_ordered(-leg.side),
     )
-    permits.hold_manual_trade(holding, event, replace(permit, closes=closes))
+    pending = approvals.ask_person(
+        desk, instrument, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
+    )
+    approvals.hold_manual_trade(instrument, event, replace(pending, closes=closes))
 
 
 # Answers
@@ -188,10 +208,10 @@ def _ask(desk: Desk, holding: Holding, event: TradeRequested, leg: SizedLeg, qua
 
 def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
     """Apply a person's confirmation or refusal of a trade that was waiting for approval."""
-    for holding in desk.listed:
-        for permit in permits.awaiting_person(holding):
-            if permit.id == event.confirmation and not permit.is_answered:
-                _follow_answer(desk, holding, permit, event)
+    for instrument in desk.listed:
+        for pending in approvals.awaiting_person(instrument):
+            if pending.id == event.confirmation and not pending.is_answered:
+                _follow_answer(desk, instrument, pending, event)
                 return
     if isinstance(event, TradeConfirmed):
         desk.refuse(
@@ -199,58 +219,62 @@ def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
         )
 
 
-def _follow_answer(desk: Desk, holding: Holding, permit: Permit, event: TradeConfirmed | TradeDeclined) -> None:
-    desk.touch(holding)
+def _follow_answer(
+    desk: Desk, instrument: InstrumentState, pending: PendingApproval, event: TradeConfirmed | TradeDeclined
+) -> None:
+    desk.mark_dirty(instrument)
     if isinstance(event, TradeDeclined):
-        permits.refuse(desk, holding, permit, Denial("declined", value=event.operator))
+        approvals.refuse(desk, instrument, pending, Denial("declined", value=event.operator))
         return
-    if permit.expires_at <= desk.now:
-        permits.refuse(desk, holding, permit, Denial("not confirmed in time"))
+    if pending.expires_at <= desk.now:
+        approvals.refuse(desk, instrument, pending, Denial("not confirmed in time"))
         return
 
     # The strategy's entry goes through risk again at the next decision. A manual trade is not the goal yet.
-    request = permits.manual_trade_of(holding, permit)
+    request = approvals.manual_trade_of(instrument, pending)
     if request is None:
-        permits.confirm(holding, permit)
-    elif _has_position_changed(holding, permit):
-        permits.refuse(desk, holding, permit, Denial("the position has changed since"))
+        approvals.confirm(instrument, pending)
+    elif _has_position_changed(instrument, pending):
+        approvals.refuse(desk, instrument, pending, Denial("the position has changed since"))
     else:
-        permits.confirm(holding, permit)
-        _try_out(desk, holding, request, permit)
+        approvals.confirm(instrument, pending)
+        _try_out(desk, instrument, request, pending)
 
 
-def _has_position_changed(holding: Holding, permit: Permit) -> bool:
+def _has_position_changed(instrument: InstrumentState, pending: PendingApproval) -> bool:
     """Return whether a manual trade would now add to a position, close more than was shown, or close nothing."""
-    side = permit.leg.side
-    would_close = holding.reach(-side)
-    return bool(holding.reach(side) or would_close > permit.closes or (permit.closes and not would_close))
+    side = pending.leg.side
+    would_close = instrument.held_or_ordered(-side)
+    return bool(
+        instrument.held_or_ordered(side) or would_close > pending.closes or (pending.closes and not would_close)
+    )
 
 
 def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
     """End a manual trade that awaits confirmation, or cancel what has not filled of its entry."""
-    for holding in desk.listed:
-        if holding.permits.manual:
-            request, permit = holding.permits.manual
+    for instrument in desk.listed:
+        if instrument.pending.manual:
+            request, pending = instrument.pending.manual
             if request.id == event.request:
-                permits.refuse(desk, holding, permit, Denial("withdrawn", value=event.operator))
+                approvals.refuse(desk, instrument, pending, Denial("withdrawn", value=event.operator))
                 return
 
-        goal = holding.goal
-        if goal.request == event.request and any(leg.quantity > holding.held(leg.side) for leg in goal.entries):
-            _reject_unsent(desk, holding, Denial("withdrawn", value=event.operator))
-            progress.drop_entries(holding)
-            cancel_entries(desk, holding, "withdrawn")
-            desk.touch(holding)
+        goal = instrument.goal
+        if goal.request == event.request and any(leg.quantity > instrument.held(leg.side) for leg in goal.entries):
+            _reject_unsent(desk, instrument, Denial("withdrawn", value=event.operator))
+            progress.drop_entries(instrument)
+            cancel_entries(desk, instrument, "withdrawn")
+            desk.mark_dirty(instrument)
             return
     why = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
     desk.refuse(f"request {event.request} was not withdrawn: {why}")
 
 
-def _reject_unsent(desk: Desk, holding: Holding, denial: Denial) -> None:
+def _reject_unsent(desk: Desk, instrument: InstrumentState, denial: Denial) -> None:
     """Log the end of a manual trade that has no order yet, so that its request does not go unanswered."""
-    goal, position = holding.goal, holding.position.quantity
-    if goal.request and not goal.side and _needs_exit(desk, holding):
-        proposal = decisions.propose_exit(desk, holding, Terms("exit", -sign(position)))
-        decisions.log_rejection(desk, holding, proposal.id, denial, goal.request, ZERO)
-    for entry in missing_entries(holding)[0] if goal.request else ():
-        decisions.log_rejected_entry(desk, holding, entry, denial)
+    goal, position = instrument.goal, instrument.position.quantity
+    if goal.request and not goal.side and _needs_exit(desk, instrument):
+        proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -sign(position)))
+        decisions.log_rejection(desk, instrument, proposal.id, denial, goal.request, ZERO)
+    for entry in missing_entries(instrument)[0] if goal.request else ():
+        decisions.log_rejected_entry(desk, instrument, entry, denial)

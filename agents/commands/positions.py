@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import manual, progress
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_old
@@ -10,20 +10,20 @@ from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
 from quorum.schemas.events.execution import ReleaseRequested
 
 
-def is_locked(desk: Desk, holding: Holding) -> bool:
+def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether re-entry is blocked until a new signal, because the last trade was stopped out or
     otherwise ended.
     """
-    signal, trading = holding.signal, holding.trading
-    if trading.goal.request or trading.reach(1) or trading.reach(-1):
+    signal, trading = instrument.signal, instrument.trading
+    if trading.goal.request or trading.held_or_ordered(1) or trading.held_or_ordered(-1):
         return False
-    awaits_vote = signal.spent_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
-    return bool(awaits_vote or (signal.stated and signal.stated.is_spent and trading.ending.side))
+    awaits_vote = signal.locked_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+    return bool(awaits_vote or (signal.stated and signal.stated.is_locked_out and trading.ending.side))
 
 
 def unlock(desk: Desk, event: UnlockRequested) -> None:
     """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
-    lead = desk.holdings[event.instrument].lead if event.instrument in desk.holdings else None
+    lead = desk.instruments[event.instrument].lead if event.instrument in desk.instruments else None
     objection = _objection(desk, lead, event)
     if objection or lead is None:
         desk.refuse(f"nothing was unlocked for {event.operator}: {objection}")
@@ -32,37 +32,37 @@ def unlock(desk: Desk, event: UnlockRequested) -> None:
     manual.unlock(desk, lead.trading)
 
 
-def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> str:
-    if holding is None:
+def _objection(desk: Desk, instrument: InstrumentState | None, event: UnlockRequested) -> str:
+    if instrument is None:
         return not_traded(desk, event.instrument)
     if is_old(event):  # it could lift the lock of a later stop
         return TOO_OLD
-    if holding.goal.request:
-        return f"{holding.name} has a manual trade; request `flat` first, and wait until the position is closed"
-    ending = holding.trading.ending
-    is_reversal_locked = ending.why == "refused" and holding.trading.held(-ending.side)
+    if instrument.goal.request:
+        return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
+    ending = instrument.trading.ending
+    is_reversal_locked = ending.why == "refused" and instrument.trading.held(-ending.side)
     return (
         ""
-        if is_reversal_locked or is_locked(desk, holding)
+        if is_reversal_locked or is_locked(desk, instrument)
         else f"no lock keeps the strategy out of {event.instrument}"
     )
 
 
 def not_traded(desk: Desk, instrument: str) -> str:
     """Return the error message for a command that names an instrument which the book does not trade."""
-    return f"the book does not trade {instrument}; it trades {', '.join(desk.holdings)}"
+    return f"the book does not trade {instrument}; it trades {', '.join(desk.instruments)}"
 
 
 def write_off(desk: Desk, event: WriteOffRequested) -> None:
     """Ask the executor to remove a position from the accounts without trading. It stays until the executor confirms."""
-    key, holding = event.instrument, desk.holdings.get(event.instrument)
-    if holding is None:
+    key, instrument = event.instrument, desk.instruments.get(event.instrument)
+    if instrument is None:
         desk.refuse(not_traded(desk, key))
     elif not desk.book.accounts:
         desk.refuse(f"the book trades on paper; send one more price of {key} to close it there")
     elif is_old(event):  # it could hit a position that was opened since
         desk.refuse(f"nothing was written off: {TOO_OLD}")
     else:
-        progress.drop_entries(holding)
-        cancel_entries(desk, holding, "written off")
+        progress.drop_entries(instrument)
+        cancel_entries(desk, instrument, "written off")
         desk.emit(ReleaseRequested, key, event.id, instrument=key, price=event.price)

@@ -23,7 +23,7 @@ from quorum.agents.consensus import (
     tally,
 )
 from quorum.agents.consensus.tally import Result
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import candles_in
 from quorum.agents.rollout import rounds
 from quorum.agents.state.consensus import Voting
@@ -40,14 +40,14 @@ from quorum.schemas.events.rollout import ModelStageChanged
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 
-def on_market_data(desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle]) -> None:
+def on_market_data(desk: Desk, instrument: InstrumentState, row: Row, closed: Sequence[Candle]) -> None:
     """Update the open predictions and the candles of the prompts with a market event, and the bars that it closed."""
-    if predictions := desk.voting.outcomes.of.get(holding.name):
-        excursions.follow_row(predictions, row, holding.market.price)
+    if predictions := desk.voting.outcomes.of.get(instrument.name):
+        excursions.follow_row(predictions, row, instrument.market.price)
     for bar in closed:
-        chart.add_bar(desk, holding, bar)
+        chart.add_bar(desk, instrument, bar)
     if desk.live_bar[0]:
-        questions.end_wait_for_feed(desk, holding)
+        questions.end_wait_for_feed(desk, instrument)
 
 
 def on_event(desk: Desk, event: Event) -> Sequence[Result]:
@@ -93,7 +93,7 @@ def on_settings(desk: Desk, old: Book) -> None:
         desk.voting = Voting()
     for module in questions, documents, screen, tally, chart:
         module.adapt(desk, old)
-    desk.voting.outcomes.of = {name: each for name, each in desk.voting.outcomes.of.items() if name in desk.holdings}
+    desk.voting.outcomes.of = {name: each for name, each in desk.voting.outcomes.of.items() if name in desk.instruments}
 
 
 def _count_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[Result]:
@@ -106,16 +106,16 @@ def _count_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[
 
     results = [*tally.count(desk, answer), *second_round.begin_if_answered(desk, answer.question)]
     screen.record_answer(desk, answer)
-    desk.touch_postponed()  # entries may have waited for this vote
+    desk.retry_postponed()  # entries may have waited for this vote
     return results
 
 
 def _warm_up(desk: Desk, history: HistoryGiven) -> None:
     """Start the candles and the series of the prompts from the past."""
-    holding = desk.holdings.get(history.instrument)
-    if holding and history.interval_ns == desk.bar_s * NS_PER_S:
+    instrument = desk.instruments.get(history.instrument)
+    if instrument and history.interval_ns == desk.bar_s * NS_PER_S:
         past = [bar for bar in candles_in(history) if bar.open and 0 < bar.start * NS_PER_S < desk.now]
-        chart.learn(desk, holding, past)
+        chart.learn(desk, instrument, past)
     for reading in history.readings:
         if reading.observed_at <= desk.now:
             chart.publish(desk, reading)
@@ -129,9 +129,9 @@ def _adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
         asked_at, price = state.questions.asked[name]
         state.questions.asked[name] = asked_at, price * action.factor
     if predictions := state.outcomes.of.get(name):
-        excursions.restate(predictions, action.factor)
-    chart.restate(desk, action)
-    rounds.restate(desk, action)
+        excursions.adjust_prices(predictions, action.factor)
+    chart.adjust_prices(desk, action)
+    rounds.adjust_prices(desk, action)
     if action.action != "split":
         return
 

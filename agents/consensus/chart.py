@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from quorum.agents.consensus.figures import FIGURES, reach_ns
 from quorum.agents.consensus.slots import sources_of
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import extend
-from quorum.agents.state.consensus import Candles
+from quorum.agents.state.consensus import RecentCandles
 from quorum.market.bars import Candle
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET
@@ -25,7 +25,7 @@ RETURN_BARS = (1, 5, 20)
 """The spans over which an instrument is compared with its market."""
 
 
-class Chart:
+class PromptCharts:
     """Which candles and external series must be stored for a book's prompt.
 
     Raises BookError if the book cannot supply them.
@@ -50,26 +50,26 @@ def adapt(desk: Desk, before: Book) -> None:
     """Drop the stored candles that prompts no longer need after a change of settings; all, if the bar
     length changed.
     """
-    kept = desk.derived(Chart).kept if before.features.bar_s == desk.bar_s else {}
+    kept = desk.derived(PromptCharts).kept if before.features.bar_s == desk.bar_s else {}
     desk.voting.candles = {
         name: {length: candles for length, candles in own.items() if length in kept}
         for name, own in desk.voting.candles.items()
-        if name in desk.holdings
+        if name in desk.instruments
     }
 
 
-def candles_of(desk: Desk, holding: Holding, length_s: int) -> Candles:
+def candles_of(desk: Desk, instrument: InstrumentState, length_s: int) -> RecentCandles:
     """Return an instrument's candles of one length."""
-    return desk.voting.candles.setdefault(holding.name, {}).setdefault(length_s, Candles())
+    return desk.voting.candles.setdefault(instrument.name, {}).setdefault(length_s, RecentCandles())
 
 
-def add_bar(desk: Desk, holding: Holding, bar: Candle) -> None:
+def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
     """Add a closed bar to the candles that prompts show, unless the warm-up history already contained it."""
-    for length_s, count in desk.derived(Chart).kept.items():
-        candles = candles_of(desk, holding, length_s)
+    for length_s, count in desk.derived(PromptCharts).kept.items():
+        candles = candles_of(desk, instrument, length_s)
         if length_s != desk.bar_s:
             if not candles.closed or bar.start >= candles.closed[-1].end:
-                candles.forming = extend(candles.forming, bar, holding.calendar, length_s, candles.closed)
+                candles.forming = extend(candles.forming, bar, instrument.calendar, length_s, candles.closed)
         elif candles.closed and bar.start <= candles.closed[-1].start:
             return
         else:
@@ -77,37 +77,37 @@ def add_bar(desk: Desk, holding: Holding, bar: Candle) -> None:
         del candles.closed[:-count]
 
 
-def learn(desk: Desk, holding: Holding, past: Sequence[Candle]) -> None:
+def learn(desk: Desk, instrument: InstrumentState, past: Sequence[Candle]) -> None:
     """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
-    if not (past and (kept := desk.derived(Chart).kept)):
+    if not (past and (kept := desk.derived(PromptCharts).kept)):
         return
-    own = [bar for bar in candles_of(desk, holding, desk.bar_s).closed if bar.start > past[-1].start]
+    own = [bar for bar in candles_of(desk, instrument, desk.bar_s).closed if bar.start > past[-1].start]
     if len(own) < kept[desk.bar_s]:
-        for candles in desk.voting.candles[holding.name].values():
+        for candles in desk.voting.candles[instrument.name].values():
             candles.closed, candles.forming = [bar for bar in candles.closed if bar.start < past[0].start], None
         for bar in (*past, *own):
-            add_bar(desk, holding, bar)
+            add_bar(desk, instrument, bar)
 
 
-def restate(desk: Desk, action: CorporateActionApplied) -> None:
+def adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
     """Adjust the candles that are stored for prompts to a split or a dividend. Only a split changes their volume."""
 
-    def restated(bar: Candle) -> Candle:
+    def adjusted(bar: Candle) -> Candle:
         new = bar.of_shares(action.factor)
         return new if action.action == "split" else replace(new, volume=bar.volume)
 
     for candles in desk.voting.candles.get(action.key, {}).values():
         candles.closed, candles.forming = (
-            [*map(restated, candles.closed)],
-            candles.forming and restated(candles.forming),
+            [*map(adjusted, candles.closed)],
+            candles.forming and adjusted(candles.forming),
         )
 
 
 def publish(desk: Desk, reading: Reading) -> None:
     """Store a value of an external series if prompts show that series, and drop the values that they no longer need."""
-    chart = desk.derived(Chart)
+    chart = desk.derived(PromptCharts)
     is_shown = reading.name in chart.series or reading.name in chart.figures
-    if is_shown and (reading.key == MARKET or reading.key in desk.holdings):
+    if is_shown and (reading.key == MARKET or reading.key in desk.instruments):
         known, place = desk.voting.readings, f"{reading.key}/{reading.name}"
         known[place] = _needed([*known.get(place, ()), reading])
 
@@ -118,14 +118,14 @@ def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
     publish(desk, Reading(key=event.key, name=event.name, about=about, observed_at=event.observed_at, value=value))
 
 
-def latest(desk: Desk, holding: Holding, name: str) -> list[Reading]:
+def latest(desk: Desk, instrument: InstrumentState, name: str) -> list[Reading]:
     """Return an instrument's latest values of an external series, oldest first, from live events or from
     the archive.
     """
-    known, key = desk.voting.readings, holding.name
-    if name in QUOTED and (quote := holding.market.quote):
+    known, key = desk.voting.readings, instrument.name
+    if name in QUOTED and (quote := instrument.market.quote):
         return [Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))]
-    archived = readings_in(desk.series, name, holding.index, key, desk.now)
+    archived = readings_in(desk.series, name, instrument.index, key, desk.now)
     found = [*archived, *known.get(f"{MARKET}/{name}", ()), *known.get(f"{key}/{name}", ())]
     return found and _needed(found)
 

@@ -14,7 +14,7 @@ from quorum.agents.consensus.prompt import digest_of
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.text_window import newest_texts
-from quorum.agents.state.consensus import Search, voting_setup
+from quorum.agents.state.consensus import DocumentSearch, voting_setup
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.injection import FLAGGED_FROM, screen
@@ -46,7 +46,7 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
     until = now + (draft.deadline_at - now) // 3
     queries = {part.instrument: _situation(desk, part) for part in draft.prompt if type(part) is PricePart}
     draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)  # valid enough for a snapshot
-    state.open[draft.question] = Search(draft, until, dict.fromkeys(queries))
+    state.open[draft.question] = DocumentSearch(draft, until, dict.fromkeys(queries))
     state.due = min(state.due, until)
     for key, query in queries.items():
         desk.emit(PassagesRequested, key, desk.cause, question=draft.question, query=query, deadline_at=until)
@@ -54,7 +54,7 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
 
 def _situation(desk: Desk, price: PricePart) -> str:
     """Describe an instrument's market in words, followed by its newest texts. Embeddings make little of numbers."""
-    regime = regime_of(desk.holdings[price.instrument].market)
+    regime = regime_of(desk.instruments[price.instrument].market)
     move = price.return_since_ask * price.close
     traits = {
         "in an uptrend": price.ema_fast > price.ema_slow,

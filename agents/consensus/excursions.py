@@ -48,7 +48,7 @@ def settle(predictions: Predictions) -> None:
         predictions.high, predictions.low = -inf, inf
 
 
-def restate(predictions: Predictions, factor: float) -> None:
+def adjust_prices(predictions: Predictions, factor: float) -> None:
     """Adjust the start, high and low prices of open predictions for a split or a dividend."""
     settle(predictions)
     for each in predictions.open:

@@ -6,7 +6,7 @@ from itertools import islice
 from math import fsum
 
 from quorum.agents.consensus.chart import RETURN_BARS, candles_of
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.schemas.base import base_of
 from quorum.schemas.events.parts import ReturnsPart
 from quorum.schemas.events.verdicts import PricePart
@@ -20,17 +20,17 @@ def _benchmarks(desk: Desk) -> dict[str, str]:
     return {each.calendar: each.id for each in reversed(desk.book.instruments) if base_of(each.id) in BENCHMARKS}
 
 
-def returns_of(desk: Desk, holding: Holding, price: PricePart) -> ReturnsPart | None:
+def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> ReturnsPart | None:
     """Return an instrument's recent returns beside those of its benchmark, for a prompt.
 
     Return None if there is no benchmark with current prices, or if the instrument is the benchmark.
     """
-    market = desk.book.analysts.market or desk.derived(_benchmarks).get(holding.instrument.calendar, "")
-    if market == holding.name or not (own := _returns(desk, holding)):
+    market = desk.book.analysts.market or desk.derived(_benchmarks).get(instrument.spec.calendar, "")
+    if market == instrument.name or not (own := _returns(desk, instrument)):
         return None
-    peers = (x for x in desk.listed if x.calendar is holding.calendar and x.instrument.is_member(desk.now))
-    others = [desk.holdings[market]] if market else (x for x in peers if x is not holding and x.instrument.traded)
-    since = candles_of(desk, holding, desk.bar_s).closed[-1].start
+    peers = (x for x in desk.listed if x.calendar is instrument.calendar and x.spec.is_member(desk.now))
+    others = [desk.instruments[market]] if market else (x for x in peers if x is not instrument and x.spec.traded)
+    since = candles_of(desk, instrument, desk.bar_s).closed[-1].start
     rows = [*islice(filter(None, (_returns(desk, each, since) for each in others)), MOST_PEERS)]
     if len(rows) < (1 if market else FEWEST_PEERS):
         return None
@@ -46,9 +46,9 @@ def returns_of(desk: Desk, holding: Holding, price: PricePart) -> ReturnsPart | 
     )
 
 
-def _returns(desk: Desk, holding: Holding, since_s: int = 0) -> list[float]:
+def _returns(desk: Desk, instrument: InstrumentState, since_s: int = 0) -> list[float]:
     """Return the returns over those of `RETURN_BARS` that are known; none if no bar has ended after `since_s`."""
-    bars = candles_of(desk, holding, desk.bar_s).closed
+    bars = candles_of(desk, instrument, desk.bar_s).closed
     starts = [bars[-1 - n].close for n in RETURN_BARS if n < len(bars)]
     if not starts or min(starts) <= 0.0 or bars[-1].end <= since_s:
         return []

@@ -34,17 +34,22 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
 
     Its horizon defaults to a vote's lifetime.
     """
-    state, holding, now = desk.voting.outcomes, desk.holdings.get(event.instrument), desk.now
-    if event.action == "HOLD" or event.question.startswith(ANALYSIS) or not holding or holding.market.price <= 0.0:
+    state, instrument, now = desk.voting.outcomes, desk.instruments.get(event.instrument), desk.now
+    if (
+        event.action == "HOLD"
+        or event.question.startswith(ANALYSIS)
+        or not instrument
+        or instrument.market.price <= 0.0
+    ):
         return
     model, horizon_ms = (event.model, event.horizon_ms) if isinstance(event, VerdictGiven) else ("consensus", None)
     horizon_ns = desk.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
-    horizon_ns, market = min(horizon_ns, MAX_HORIZON_NS), holding.market
+    horizon_ns, market = min(horizon_ns, MAX_HORIZON_NS), instrument.market
     prediction = Prediction(
-        until=_boundary(desk, max(now, holding.clock.after(_minute(now), horizon_ns))),
+        until=_boundary(desk, max(now, instrument.clock.after(_minute(now), horizon_ns))),
         number=state.noted,
         id=event.id,
-        instrument=holding.name,
+        instrument=instrument.name,
         model=model,
         action=event.action,
         confidence=event.confidence,
@@ -55,9 +60,9 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
         low=market.price,
     )
     if now - market.priced_at > FRESH_NS:
-        prediction.awaits = "close" if holding.clock.age(market.priced_at, now) else "open"
+        prediction.awaits = "close" if instrument.clock.age(market.priced_at, now) else "open"
         prediction.horizon_ns = horizon_ns
-    excursions.settle(predictions := state.of.setdefault(holding.name, Predictions()))
+    excursions.settle(predictions := state.of.setdefault(instrument.name, Predictions()))
     predictions.open.append(prediction)
     state.noted, state.due = state.noted + 1, min(state.due, prediction.until)
 
@@ -89,10 +94,10 @@ def measure_due(desk: Desk) -> list[OutcomeMeasured]:
 
 def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
     """Postpone a measurement if the horizon began late, its last bar is on its way, or nothing has traded since."""
-    holding, started_at, now = desk.holdings[prediction.instrument], prediction.started_at, desk.now
-    ends_at = started_at and holding.clock.after(_minute(started_at), prediction.horizon_ns)
-    has_traded = holding.market.priced_at > started_at and holding.market.seen_at > prediction.made_at
-    if are_bars_due(desk, [holding.name]):
+    instrument, started_at, now = desk.instruments[prediction.instrument], prediction.started_at, desk.now
+    ends_at = started_at and instrument.clock.after(_minute(started_at), prediction.horizon_ns)
+    has_traded = instrument.market.priced_at > started_at and instrument.market.seen_at > prediction.made_at
+    if are_bars_due(desk, [instrument.name]):
         prediction.until = now + BAR_POLL_NS
     elif prediction.awaits or ends_at > now or not has_traded:
         prediction.until = _boundary(desk, max(now + 1, ends_at))
@@ -100,7 +105,7 @@ def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
 
 def _measure(desk: Desk, prediction: Prediction) -> OutcomeMeasured:
     key, start, is_buy = prediction.instrument, prediction.price, prediction.action == "BUY"
-    price, horizon_ms = desk.holdings[key].market.price, (desk.now - prediction.made_at) // NS_PER_MS
+    price, horizon_ms = desk.instruments[key].market.price, (desk.now - prediction.made_at) // NS_PER_MS
     high, low = max(prediction.high, price) / start, min(prediction.low, price) / start
     measured = desk.emit(
         OutcomeMeasured,

@@ -9,12 +9,12 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import Chart, candles_of, latest
+from quorum.agents.consensus.chart import PromptCharts, candles_of, latest
 from quorum.agents.consensus.figures import year_before
 from quorum.agents.consensus.market import returns_of
-from quorum.agents.consensus.slots import Source, value_on
+from quorum.agents.consensus.slots import SlotSource, value_on
 from quorum.agents.consensus.stories import stories_of
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.text_window import tone
 from quorum.agents.memory.recall import with_similar_trades
 from quorum.ledger.position import sign
@@ -34,29 +34,33 @@ VOTES_SHOWN = 8
 _SIDES = {1: "long", -1: "short", 0: "flat"}
 
 
-def parts_of(desk: Desk, holding: Holding) -> tuple[PricePart, *tuple[PromptPart, ...]]:
+def parts_of(desk: Desk, instrument: InstrumentState) -> tuple[PricePart, *tuple[PromptPart, ...]]:
     """Return the sections of a prompt about one instrument, with the price first and the news last."""
-    stories, left_out = stories_of(desk, holding)
-    price = replace(_price(desk, holding), texts_left_out=left_out)
-    others = [*_for_slots(desk, holding, price), *stories]
+    stories, left_out = stories_of(desk, instrument)
+    price = replace(_price(desk, instrument), texts_left_out=left_out)
+    others = [*_for_slots(desk, instrument, price), *stories]
     return price, *others
 
 
-def _last_event(holding: Holding) -> tuple[str, int]:
+def _last_event(instrument: InstrumentState) -> tuple[str, int]:
     """Return the id of an instrument's last market event, and when it was observed; 0 if it has had none."""
-    if holding.market.row is None:
+    if instrument.market.row is None:
         return "", 0
-    kind, _, number, _, observed_at, values, id = holding.market.row
-    return id or row_id(holding.name, kind, int(values[5]), number), observed_at
+    kind, _, number, _, observed_at, values, id = instrument.market.row
+    return id or row_id(instrument.name, kind, int(values[5]), number), observed_at
 
 
-def _price(desk: Desk, holding: Holding) -> PricePart:
-    market, (cites, seen_at), (count, sentiment) = holding.market, _last_event(holding), tone(desk, holding.name)
-    _, before = desk.voting.questions.asked.get(holding.name, (0, 0.0))
+def _price(desk: Desk, instrument: InstrumentState) -> PricePart:
+    market, (cites, seen_at), (count, sentiment) = (
+        instrument.market,
+        _last_event(instrument),
+        tone(desk, instrument.name),
+    )
+    _, before = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
     price = PricePart(
         cites=cites,
         observed_at=seen_at,
-        instrument=holding.name,
+        instrument=instrument.name,
         close=market.price,
         return_since_ask=market.price / before - 1.0 if before > 0.0 else 0.0,
         ema_fast=market.ema_fast,
@@ -69,37 +73,37 @@ def _price(desk: Desk, holding: Holding) -> PricePart:
         text_count=count,
         text_sentiment=sentiment,
     )
-    return with_similar_trades(desk, holding, price) if desk.book.rag and desk.book.rag.show_to_models else price
+    return with_similar_trades(desk, instrument, price) if desk.book.rag and desk.book.rag.show_to_models else price
 
 
-def _for_slots(desk: Desk, holding: Holding, price: PricePart) -> Iterator[PromptPart]:
-    chart = desk.derived(Chart)
-    if terms := _terms(desk, holding, chart.slots):
+def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Iterator[PromptPart]:
+    chart = desk.derived(PromptCharts)
+    if terms := _terms(desk, instrument, chart.slots):
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **terms)
     for source in chart.sources:
-        of = holding if source.instrument is None else desk.listed[source.instrument]
+        of = instrument if source.instrument is None else desk.listed[source.instrument]
         if part := _published(desk, source, of) if source.series else _from_candles(desk, source, of):
             yield part
-    if "market" in chart.slots and (returns := returns_of(desk, holding, price)):
+    if "market" in chart.slots and (returns := returns_of(desk, instrument, price)):
         yield returns
     if desk.series or desk.voting.readings:
-        yield from _figures(desk, holding)
+        yield from _figures(desk, instrument)
     if "account" in chart.slots:
-        yield _account(desk, holding.trading, price)
+        yield _account(desk, instrument.trading, price)
     if "votes" in chart.slots:
         for model in desk.book.asked:
             yield from desk.voting.questions.votes.get(f"{model} {price.instrument}", ())
 
 
-def _terms(desk: Desk, holding: Holding, slots: frozenset[str]) -> dict[str, Any]:
+def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> dict[str, Any]:
     book, features = desk.book, desk.book.features
     terms: dict[str, Any] = {}
-    if holding.instrument.name and slots and ("name" in slots or book.analysts.mask):  # the mask removes it from texts
-        terms["name"] = as_name(holding.instrument.name)
+    if instrument.spec.name and slots and ("name" in slots or book.analysts.mask):  # the mask removes it from texts
+        terms["name"] = as_name(instrument.spec.name)
     minute = desk.now - desk.now % NS_PER_MIN  # live, a question is a moment later than in its replay
-    opens_in = holding.calendar.opens_at(minute) - minute if holding.calendar else 0
+    opens_in = instrument.calendar.opens_at(minute) - minute if instrument.calendar else 0
     if "time" in slots:
-        zone = book.calendars[holding.instrument.calendar].zone if holding.calendar else "UTC"
+        zone = book.calendars[instrument.spec.calendar].zone if instrument.calendar else "UTC"
         terms |= {"asked_at": minute, "opens_in_min": opens_in // NS_PER_MIN, "zone": zone}
     elif slots and opens_in:
         terms["asked_at"] = minute
@@ -114,48 +118,48 @@ def _terms(desk: Desk, holding: Holding, slots: frozenset[str]) -> dict[str, Any
         if features.bar_s > 60 * book.analysts.every_min:
             terms["bar_s"] = features.bar_s
     if "costs" in slots:
-        bps = float(10_000 * (desk.fee(holding, 1) + desk.fee(holding, -1)))  # each seed has its own slippage
-        terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": holding.is_shortable}
+        bps = float(10_000 * (desk.fee(instrument, 1) + desk.fee(instrument, -1)))  # each seed has its own slippage
+        terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": instrument.is_shortable}
     if "rule" in slots:
-        terms["rule"] = _rule_opinion(desk, holding)
+        terms["rule"] = _rule_opinion(desk, instrument)
     return terms
 
 
-def _rule_opinion(desk: Desk, holding: Holding) -> str:
+def _rule_opinion(desk: Desk, instrument: InstrumentState) -> str:
     """Return the side that the strategy wants. The book's own averages stand in for a built-in one.
 
     They do not depend on fills, so books that differ only in their limits or stops share their questions.
     """
-    market, stated, settings = holding.market, holding.signal.stated, desk.book.strategy
+    market, stated, settings = instrument.market, instrument.signal.stated, desk.book.strategy
     if settings.code or settings.rule == "external":
-        return _SIDES[0 if stated.is_spent else stated.side] if stated else "undecided"
+        return _SIDES[0 if stated.is_locked_out else stated.side] if stated else "undecided"
     side = sign(market.ema_fast - market.ema_slow)
     return _SIDES[side] if side and market.bars >= desk.book.features.ema_slow else "undecided"
 
 
-def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart | ValuePart | None:
-    (cites, seen_at), kept = _last_event(holding), candles_of(desk, holding, source.bar_s)
+def _from_candles(desk: Desk, source: SlotSource, instrument: InstrumentState) -> CandlesPart | ValuePart | None:
+    (cites, seen_at), kept = _last_event(instrument), candles_of(desk, instrument, source.bar_s)
     forming = [kept.forming] if kept.forming and source.indicator is None else []
     shown = [*kept.closed, *forming][-source.candles :]
     candles = np.array([(x.open, x.high, x.low, x.close, x.volume, x.start) for x in shown], np.float64)
     if not (seen_at and len(candles)):
         return None
     if source.indicator is not None:
-        price, size = mask_factors(holding.market.price, candles[:, b.VOLUME].tolist())
+        price, size = mask_factors(instrument.market.price, candles[:, b.VOLUME].tolist())
         masked = value_on(source.indicator, candles * (price, price, price, price, size, 1.0), source.bar_s)
         value = value_on(source.indicator, candles, source.bar_s)
         return ValuePart(cites=cites, observed_at=seen_at, slot=source.slot, value=value, masked=masked)
     first, high, low, close, volume, times = map(tuple, (candles.T + 0.0).tolist())
-    has_dates = source.bar_s >= DAY_S and "time" in desk.derived(Chart).slots
+    has_dates = source.bar_s >= DAY_S and "time" in desk.derived(PromptCharts).slots
     return CandlesPart(
         cites=cites,
         observed_at=seen_at,
         slot=source.slot,
-        instrument=holding.name,
+        instrument=instrument.name,
         bar_s=source.bar_s,
-        last_price=holding.market.price,
+        last_price=instrument.market.price,
         opened_s=tuple(map(int, times)),
-        days=_trading_days(holding, [each.start for each in shown]) if has_dates else (),
+        days=_trading_days(instrument, [each.start for each in shown]) if has_dates else (),
         open=first,
         high=high,
         low=low,
@@ -165,10 +169,10 @@ def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart |
     )
 
 
-def _trading_days(holding: Holding, starts_s: list[int]) -> tuple[int, ...]:
+def _trading_days(instrument: InstrumentState, starts_s: list[int]) -> tuple[int, ...]:
     """Return the trading day that each bar begins with, in days since 1970."""
     starts = np.array(starts_s, np.int64) * NS_PER_S
-    if calendar := holding.calendar:
+    if calendar := instrument.calendar:
         starts = calendar.days.take(calendar.day_closes.searchsorted(starts, "right"), mode="clip")
     return tuple((starts // NS_PER_DAY).tolist())
 
@@ -178,31 +182,31 @@ def _cited(reading: Reading) -> dict[str, Any]:
     return {"cites": cites, "observed_at": reading.observed_at, "about": reading.about, "value": reading.value}
 
 
-def _published(desk: Desk, source: Source, holding: Holding) -> ValuePart | None:
-    found = latest(desk, holding, source.series)
+def _published(desk: Desk, source: SlotSource, instrument: InstrumentState) -> ValuePart | None:
+    found = latest(desk, instrument, source.series)
     return ValuePart(slot=source.slot, **_cited(found[-1])) if found else None
 
 
-def _figures(desk: Desk, holding: Holding) -> Iterator[FigurePart]:
+def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
     """Yield each known figure. Of several series for the same one, the most recent counts."""
     known: dict[tuple[str, Period], list[Reading]] = {}
-    for name, figure in desk.derived(Chart).figures.items():
-        if found := latest(desk, holding, name):
+    for name, figure in desk.derived(PromptCharts).figures.items():
+        if found := latest(desk, instrument, name):
             known[figure] = max(found, known.get(figure, found), key=lambda each: each[-1].about)
     for (label, period), found in known.items():
         yield FigurePart(label=label, period=period, year_before=year_before(found), **_cited(found[-1]))
 
 
-def _account(desk: Desk, holding: Holding, price: PricePart) -> AccountPart:
-    position, equity = holding.position, float(desk.equity())
+def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
+    position, equity = instrument.position, float(desk.equity())
     percent = 100 / equity if equity else 0.0
     return AccountPart(
         cites=price.cites,
         observed_at=price.observed_at,
-        position_pct=float(desk.value(holding)) * abs(percent) + 0.0,
+        position_pct=float(desk.value(instrument)) * abs(percent) + 0.0,
         cash_pct=float(desk.cash()) * abs(percent) + 0.0,
-        positions=len([name for name in desk.active if desk.holdings[name].position.quantity]),
-        entry_price=float(holding.entry_price()) if position.quantity else None,
+        positions=len([name for name in desk.active if desk.instruments[name].position.quantity]),
+        entry_price=float(instrument.entry_price()) if position.quantity else None,
         quantity=float(position.quantity) + 0.0,
         equity=equity,
         currency=desk.book.currency,
@@ -214,9 +218,9 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
 
     Its reasoning is dropped, since it could carry a prompt injection.
     """
-    if "votes" not in desk.derived(Chart).slots:
+    if "votes" not in desk.derived(PromptCharts).slots:
         return
-    is_known = event.model in desk.book.asked and event.instrument in desk.holdings
+    is_known = event.model in desk.book.asked and event.instrument in desk.instruments
     is_vote = event.action != "HOLD" and not event.question.startswith(ANALYSIS)
     if is_known and is_vote:
         votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])

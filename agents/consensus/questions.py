@@ -17,12 +17,12 @@ from quorum.agents.consensus.documents import search
 from quorum.agents.consensus.parts import parts_of
 from quorum.agents.consensus.prompt import digest_of, instruction_of
 from quorum.agents.consensus.schedule import next_question
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
 from quorum.agents.ingestion.text_window import concerned, mark_read
 from quorum.agents.memory.recall import is_unfamiliar
-from quorum.agents.state.consensus import Schedule
+from quorum.agents.state.consensus import QuestionSchedule
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import BAR_POLL_NS, grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
@@ -93,8 +93,8 @@ def ask_on_schedule(desk: Desk) -> None:
     state, now, markets = desk.voting.questions, desk.now, desk.derived(_markets)
     if state.due == NEVER:
         for market, (first, *_) in markets.items():
-            next_at = next_question(desk.book, desk.holdings[first].calendar, now + 1)
-            state.schedules.setdefault(market, Schedule(next_at))
+            next_at = next_question(desk.book, desk.instruments[first].calendar, now + 1)
+            state.schedules.setdefault(market, QuestionSchedule(next_at))
         state.due = now
     state.due = max(state.due, desk.breakers.catching_up_until)
     if now < state.due:
@@ -104,11 +104,11 @@ def ask_on_schedule(desk: Desk) -> None:
     _ask(desk, [each for each in due if _has_fresh_price(desk, each)], "cadence")
 
 
-def _next_look(desk: Desk, schedule: Schedule) -> int:
+def _next_look(desk: Desk, schedule: QuestionSchedule) -> int:
     """Return when a market's schedule needs the next clock event, in ns."""
     if not schedule.awaited:
         return schedule.next_at
-    if any(_lacks_price(desk, desk.holdings[name], schedule) for name in schedule.awaited):
+    if any(_lacks_price(desk, desk.instruments[name], schedule) for name in schedule.awaited):
         return desk.now + BAR_POLL_NS
 
     # A feed may be down for hours, so it is not polled. Its next price ends the wait; see `end_wait_for_feed`.
@@ -116,11 +116,11 @@ def _next_look(desk: Desk, schedule: Schedule) -> int:
     return max(schedule.next_at - deadline, desk.now + BAR_POLL_NS)
 
 
-def end_wait_for_feed(desk: Desk, holding: Holding) -> None:
+def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
     """Request a clock event if a scheduled question waits for this instrument's feed, which has just sent a price."""
     state = desk.voting.questions
-    schedule = state.schedules.get(holding.instrument.calendar)
-    if not (schedule and holding.name in schedule.awaited):
+    schedule = state.schedules.get(instrument.spec.calendar)
+    if not (schedule and instrument.name in schedule.awaited):
         return
     soonest = max(desk.now, desk.breakers.catching_up_until)
     if state.due > soonest + BAR_POLL_NS:
@@ -128,13 +128,13 @@ def end_wait_for_feed(desk: Desk, holding: Holding) -> None:
         desk.decide_by(soonest)
 
 
-def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]:
+def _take_due(desk: Desk, schedule: QuestionSchedule, names: list[str]) -> list[InstrumentState]:
     """Advance a market's schedule, and return its instruments that are due and wait for no bar."""
     now, (_, deadline) = desk.now, _times(desk)
     if now >= schedule.next_at:
         schedule.awaited, schedule.last_at = names, schedule.next_at
-        schedule.next_at = next_question(desk.book, desk.holdings[names[0]].calendar, now + deadline)
-    due = [desk.holdings[name] for name in schedule.awaited if name in desk.holdings]
+        schedule.next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + deadline)
+    due = [desk.instruments[name] for name in schedule.awaited if name in desk.instruments]
     can_wait = now + BAR_POLL_NS + deadline <= schedule.next_at
     late = {
         each.name: None for each in due if can_wait and _lacks_price(desk, each, schedule) and _is_voted_on(desk, each)
@@ -150,31 +150,31 @@ def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]
     return [each for each in due if each.name not in late]
 
 
-def _lacks_price(desk: Desk, holding: Holding, schedule: Schedule) -> bool:
+def _lacks_price(desk: Desk, instrument: InstrumentState, schedule: QuestionSchedule) -> bool:
     """Return whether a bar has just ended, or the question fell due in a downtime whose prices have yet to come."""
     back_at = desk.breakers.catching_up_until
     is_missed = schedule.last_at < back_at and desk.now < back_at + FEED_START_NS
-    return is_bar_due(desk, holding) or (
-        is_missed and holding.clock.age(holding.market.priced_at, schedule.last_at) > 0
+    return is_bar_due(desk, instrument) or (
+        is_missed and instrument.clock.age(instrument.market.priced_at, schedule.last_at) > 0
     )
 
 
-def _is_feed_down(desk: Desk, holding: Holding) -> bool:
+def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a live feed has missed a bar, and sends no other price either."""
-    market = holding.market
+    market = instrument.market
     if not desk.live_bar[0]:  # a gap in an archive is no outage
         return False
-    has_missed_bar = holding.clock.age(market.closed_until * NS_PER_S, desk.now) > desk.bar_s * NS_PER_S
-    return has_missed_bar and holding.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)
+    has_missed_bar = instrument.clock.age(market.closed_until * NS_PER_S, desk.now) > desk.bar_s * NS_PER_S
+    return has_missed_bar and instrument.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)
 
 
-def _has_fresh_price(desk: Desk, holding: Holding) -> bool:
+def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument has had a price since its last question, or in the last bar before its close."""
-    seen_at, calendar = holding.market.seen_at, holding.calendar
-    if seen_at > desk.voting.questions.asked.get(holding.name, (0, 0.0))[0]:
+    seen_at, calendar = instrument.market.seen_at, instrument.calendar
+    if seen_at > desk.voting.questions.asked.get(instrument.name, (0, 0.0))[0]:
         return True
     is_closed = calendar is not None and not calendar.closes_at(desk.now)
-    return is_closed and desk.bar_s <= DAY_S and holding.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
+    return is_closed and desk.bar_s <= DAY_S and instrument.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
 
 
 def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
@@ -183,11 +183,11 @@ def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
     if not (settings.models and settings.on_news) or now < desk.breakers.catching_up_until:
         return
     (every, deadline), due = _times(desk), []
-    for holding in map(desk.holdings.__getitem__, concerned(desk, vetted.key)):
-        is_rested = now - asked_at.get(holding.name, 0) >= max(settings.news_cooldown_s * NS_PER_S, deadline)
-        if is_rested and holding.clock.age(holding.market.seen_at, now) <= every:
-            asked_at[holding.name] = now
-            due.append(holding)
+    for instrument in map(desk.instruments.__getitem__, concerned(desk, vetted.key)):
+        is_rested = now - asked_at.get(instrument.name, 0) >= max(settings.news_cooldown_s * NS_PER_S, deadline)
+        if is_rested and instrument.clock.age(instrument.market.seen_at, now) <= every:
+            asked_at[instrument.name] = now
+            due.append(instrument)
     _ask(desk, due, "news")
 
 
@@ -196,12 +196,12 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
 
     Their answers cause no trade, and do not affect the scheduled questions.
     """
-    holding, models = desk.holdings.get(event.instrument), desk.book.analysts.models
-    if not (models and holding and _is_voted_on(desk, holding)):
+    instrument, models = desk.instruments.get(event.instrument), desk.book.analysts.models
+    if not (models and instrument and _is_voted_on(desk, instrument)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
         return
     key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
-    parts = _parts_of_all(desk) if key == PORTFOLIO else parts_of(desk, holding)
+    parts = _parts_of_all(desk) if key == PORTFOLIO else parts_of(desk, instrument)
     draft = replace(_draft(desk, key, parts, "request"), models=models, shadows=models)
     _search_or_ask(desk, replace(draft, question=ANALYSIS + draft.question, deadline_at=desk.now + _times(desk)[1]))
 
@@ -209,21 +209,22 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
 # What
 
 
-def _is_voted_on(desk: Desk, holding: Holding) -> bool:
-    instrument = holding.instrument
-    return (
-        instrument.traded and holding.market.price > 0.0 and instrument.is_member(desk.now) and not is_delisted(holding)
-    )
+def _is_voted_on(desk: Desk, instrument: InstrumentState) -> bool:
+    spec = instrument.spec
+    return spec.traded and instrument.market.price > 0.0 and spec.is_member(desk.now) and not is_delisted(instrument)
 
 
-def _ask(desk: Desk, due: list[Holding], trigger: Trigger) -> None:
+def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger) -> None:
     """Ask about each instrument that is due, or once about the portfolio. Votes on a portfolio never overlap."""
     state, due = desk.voting.questions, [each for each in due if _is_voted_on(desk, each) and each.lead is each]
     if not desk.book.votes_on_weights:
-        for holding in due:
-            _ask_about_one(desk, holding, trigger)
+        for instrument in due:
+            _ask_about_one(desk, instrument, trigger)
     elif due and desk.now >= state.answerable_until:
-        state.answerable_until, state.news_asked_at = desk.now + _times(desk)[1], dict.fromkeys(desk.holdings, desk.now)
+        state.answerable_until, state.news_asked_at = (
+            desk.now + _times(desk)[1],
+            dict.fromkeys(desk.instruments, desk.now),
+        )
         draft = _draft(desk, PORTFOLIO, _parts_of_all(desk), trigger)
         _note_asked(desk, draft)
         _search_or_ask(desk, draft)
@@ -237,11 +238,11 @@ def _note_asked(desk: Desk, draft: QuestionAsked) -> None:
             mark_read(desk, part.instrument)
 
 
-def _ask_about_one(desk: Desk, holding: Holding, trigger: Trigger) -> None:
-    key = holding.name
-    draft = _draft(desk, key, parts_of(desk, holding), trigger)
+def _ask_about_one(desk: Desk, instrument: InstrumentState, trigger: Trigger) -> None:
+    key = instrument.name
+    draft = _draft(desk, key, parts_of(desk, instrument), trigger)
     _note_asked(desk, draft)
-    if desk.book.spares_questions and is_unfamiliar(desk, holding):
+    if desk.book.spares_questions and is_unfamiliar(desk, instrument):
         about = {"instrument": key, "question": draft.question, "spared": desk.book.asked}
         desk.emit(QuestionScreened, key, desk.cause, model="", confidence=0.0, **about)
     else:
@@ -250,12 +251,12 @@ def _ask_about_one(desk: Desk, holding: Holding, trigger: Trigger) -> None:
 
 def _parts_of_all(desk: Desk) -> list[PromptPart]:
     """Return the parts of each instrument, without its oldest texts if they exceed its share of a record."""
-    universe = [each for _, each in sorted(desk.holdings.items()) if _is_voted_on(desk, each)]
+    universe = [each for _, each in sorted(desk.instruments.items()) if _is_voted_on(desk, each)]
     room = (MAX_PROMPT_BYTES - len(encode_lines([desk.derived(_instruction)])) - 1) // len(universe)
     parts, most = list[PromptPart](), (MAX_PARTS - 1) // len(universe)
-    for holding in universe:
-        price, *rest = parts_of(desk, holding)
-        price = replace(price, shortable=holding.instrument.shortable)
+    for instrument in universe:
+        price, *rest = parts_of(desk, instrument)
+        price = replace(price, shortable=instrument.spec.shortable)
         while rest and (len(rest) >= most or len(encode_lines([price, *rest])) > room):
             if isinstance(cut := rest.pop(), TextPart) and not cut.is_old:
                 price = replace(price, texts_left_out=price.texts_left_out + 1 + cut.retellings)

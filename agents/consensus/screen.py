@@ -15,18 +15,13 @@ from quorum.agents.state.consensus import next_deadline, voting_setup
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import QuestionScreened
-from quorum.schemas.events.verdicts import (
-    Question,
-    QuestionAsked,
-    VerdictFailed,
-    VerdictGiven,
-)
+from quorum.schemas.events.verdicts import QuestionAsked, QuestionEvent, VerdictFailed, VerdictGiven
 
 
 def adapt(desk: Desk, before: Book) -> None:
     """Drop questions about instruments that have left the book, or all if the voting setup has changed."""
     is_same, asked = voting_setup(before) == voting_setup(desk.book), desk.voting.screen.asked
-    kept = {key: request for key, request in asked.items() if is_same and request.instrument in desk.holdings}
+    kept = {key: request for key, request in asked.items() if is_same and request.instrument in desk.instruments}
     desk.voting.screen.asked = kept
     desk.voting.screen.due = next_deadline(kept.values())
 
@@ -75,7 +70,7 @@ def _ask_others(desk: Desk, request: QuestionAsked) -> None:
     ask_panel(desk, replace(request, deadline_at=request.observed_at + desk.book.analysts.deadline_s * NS_PER_S))
 
 
-def ends_question(verdict: VerdictGiven, request: Question, min_confidence: float) -> bool:
+def ends_question(verdict: VerdictGiven, request: QuestionEvent, min_confidence: float) -> bool:
     """Return whether the screening model's verdict makes it unnecessary to ask the other models.
 
     That is so if it came in time, and is an abstention or a HOLD with at least `min_confidence`.

@@ -28,7 +28,7 @@ FEWEST_CANDLES, MOST_CANDLES = 200, 2_000
 _LONGER_S, _LONGER_BY = (60, 3_600, 14_400, DAY_S, WEEK_S), 5
 
 
-class Source(NamedTuple):
+class SlotSource(NamedTuple):
     """The data behind one placeholder of a prompt: candles, an indicator on them, or an external series."""
 
     slot: str
@@ -40,7 +40,7 @@ class Source(NamedTuple):
     series: str = ""
 
 
-def sources_of(book: Book) -> Iterator[Source]:
+def sources_of(book: Book) -> Iterator[SlotSource]:
     """Yield the data source of each placeholder in a book's prompt. Raises BookError if the book cannot supply one."""
     for slot in book.slots:
         if slot.name == CANDLES or slot.is_expression:
@@ -55,7 +55,7 @@ def sources_of(book: Book) -> Iterator[Source]:
 
 
 @lru_cache(128)
-def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> Source | None:
+def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> SlotSource | None:
     """Return a slot's source; None if it asks for longer candles than any that can be built."""
     if slot.is_expression:
         source = _expression(slot.name, instruments, bar_s)
@@ -64,8 +64,8 @@ def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> Source | No
         index = place_of(name, instruments) if name else None
         if timeframe == LONGER:
             longer = [each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _fits(each, bar_s)]
-            return Source(str(slot), index, longer[0], int(count)) if longer else None
-        source = Source(str(slot), index, seconds_of(timeframe) if timeframe else bar_s, int(count))
+            return SlotSource(str(slot), index, longer[0], int(count)) if longer else None
+        source = SlotSource(str(slot), index, seconds_of(timeframe) if timeframe else bar_s, int(count))
     if not _fits(source.bar_s, bar_s):
         raise ValueError(f"bars of {source.bar_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
     return source
@@ -75,7 +75,7 @@ def _fits(every_s: int, bar_s: int) -> bool:
     return every_s == bar_s or (every_s if every_s % MONTH_S else DAY_S) % bar_s == 0
 
 
-def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
+def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSource:
     from quorum.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
     series, index = series_of(text), None
@@ -89,7 +89,7 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
     graph = Graph(instruments[:1], bar_s)
     read = graph.number(text, series, 0)
     if len(graph.nodes) == 1 and [*graph.series.values()] == [None]:
-        return Source(text, index, bar_s, 0, series=graph.nodes[0].name)
+        return SlotSource(text, index, bar_s, 0, series=graph.nodes[0].name)
     if graph.reads("member", "tone", "published", "position") or graph.dividends:
         raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
     (needed,) = bars_until_warm(Indicators(graph), [read], [0.0], 0)
@@ -97,7 +97,7 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
     day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
     if max(needed, day) > MOST_CANDLES:
         raise ValueError(f'it needs more than {MOST_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
-    return Source(text, index, bar_s, min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES), series)
+    return SlotSource(text, index, bar_s, min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES), series)
 
 
 def _chooses(value: object) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.text_window import concerned, is_foreign, unread_min
 from quorum.agents.state.ingestion import Bookmark, SeenText
 from quorum.schemas.base import NS_PER_MIN, text_keys_of
@@ -17,7 +17,7 @@ MOST_SOURCES = 3
 """Each source of a story adds a point, up to this many."""
 
 
-def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
+def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart], int]:
     """Select the news stories for a prompt about an instrument. Return them, and the number of unread texts left out.
 
     A story is a group of texts about the same event. The most relevant are chosen, and listed newest first. Stories
@@ -27,11 +27,11 @@ def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
     prompt, most = desk.book.analysts.prompt, desk.book.text.max_texts
     if not most or (prompt and "texts" not in prompt.shows):
         return [], 0
-    bookmark = desk.texts.bookmarks.get(holding.name) or Bookmark()
-    new, old = _candidates(desk, holding, bookmark)
-    chosen = _most_relevant(desk, holding, new, most)
+    bookmark = desk.texts.bookmarks.get(instrument.name) or Bookmark()
+    new, old = _candidates(desk, instrument, bookmark)
+    chosen = _most_relevant(desk, instrument, new, most)
     left_out = bookmark.unread - len([text for story in chosen for text in story])
-    chosen += _most_relevant(desk, holding, old, most - len(chosen))
+    chosen += _most_relevant(desk, instrument, old, most - len(chosen))
     parts = [
         TextPart(
             cites=first.id,
@@ -49,14 +49,16 @@ def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
     return parts, max(left_out, 0)  # an instrument that has just been added has not counted the earlier texts
 
 
-def _candidates(desk: Desk, holding: Holding, bookmark: Bookmark) -> tuple[list[list[SeenText]], list[list[SeenText]]]:
+def _candidates(
+    desk: Desk, instrument: InstrumentState, bookmark: Bookmark
+) -> tuple[list[list[SeenText]], list[list[SeenText]]]:
     """Return the texts since the last question by story, and the other stories within the window."""
     window, patience = desk.book.text.window_min * NS_PER_MIN, unread_min(desk) * NS_PER_MIN
     new: dict[int, list[SeenText]] = {}
     old: dict[int, list[SeenText]] = {}
     for each in desk.texts.quoted:
-        if each.vetted and holding.name in concerned(desk, each.key):
-            age = holding.clock.age(each.observed_at, desk.now)
+        if each.vetted and instrument.name in concerned(desk, each.key):
+            age = instrument.clock.age(each.observed_at, desk.now)
             if each.number > bookmark.number and age <= patience:
                 new.setdefault(each.story, []).append(each)
             elif age < window:
@@ -64,19 +66,21 @@ def _candidates(desk: Desk, holding: Holding, bookmark: Bookmark) -> tuple[list[
     return [*new.values()], [texts for story, texts in old.items() if story not in new]
 
 
-def _most_relevant(desk: Desk, holding: Holding, stories: list[list[SeenText]], count: int) -> list[list[SeenText]]:
+def _most_relevant(
+    desk: Desk, instrument: InstrumentState, stories: list[list[SeenText]], count: int
+) -> list[list[SeenText]]:
     if not 0 < count < len(stories):
         return stories[:count]
-    return sorted(stories, key=lambda story: (_relevance(desk, holding, story), story[-1].number))[-count:]
+    return sorted(stories, key=lambda story: (_relevance(desk, instrument, story), story[-1].number))[-count:]
 
 
-def _relevance(desk: Desk, holding: Holding, story: list[SeenText]) -> float:
+def _relevance(desk: Desk, instrument: InstrumentState, story: list[SeenText]) -> float:
     """Return a story's points, times the weight of its best source."""
     first, sources = story[0], dict.fromkeys(each.source.casefold() for each in story)
     points = min(len(sources), MOST_SOURCES)
     if not is_foreign(desk, first.key):
         points += FILED_UNDER_IT_OR_MARKET
-    if found := desk.derived(_mentions)[holding.name].search(first.text):
+    if found := desk.derived(_mentions)[instrument.name].search(first.text):
         points += NAMED_IN_HEADLINE if found.start() < first.title_chars else NAMED_IN_BODY
     return points * max(desk.book.text.source_weights.get(source, 1.0) for source in sources)
 

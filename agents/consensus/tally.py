@@ -51,7 +51,7 @@ def adapt(desk: Desk, before: Book) -> None:
     if voting_setup(before) != voting_setup(desk.book):
         state.open.clear()
         state.screening.clear()
-    known = {*desk.holdings, PORTFOLIO} if before.instruments == desk.book.instruments else desk.holdings
+    known = {*desk.instruments, PORTFOLIO} if before.instruments == desk.book.instruments else desk.instruments
     state.open = {key: question for key, question in state.open.items() if question.instrument in known}
     state.due = next_deadline(state.open.values())
 

@@ -13,8 +13,16 @@ from decimal import Decimal
 
 from quorum.agents.executor.log import end, report, signal, write
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.state import RECONCILE_NS, WATCH_NS, Difference, InstrumentState, Placed, Sighting, State
-from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.executor.state import (
+    RECONCILE_NS,
+    WATCH_NS,
+    ExecutorState,
+    Placed,
+    Sighting,
+    TradedInstrument,
+    VenueMismatch,
+)
+from quorum.agents.executor.tasks import Rank, VenueCall
 from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
 from quorum.ledger.money import plain
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
@@ -25,7 +33,7 @@ CLEAR_JUMP = Decimal("1.15")
 """Smallest factor between two prices that tells new shares from old ones."""
 
 
-def awaits_split(state: State, inst: InstrumentState, placed: Placed, seen: Sighting) -> bool:
+def awaits_split(state: ExecutorState, inst: TradedInstrument, placed: Placed, seen: Sighting) -> bool:
     """Return whether to delay booking a stop's fill, because it looks like post-split shares and no split is known yet.
 
     After a downtime the data feed may be behind, so an old fill far from its trigger waits a minute for news of a
@@ -43,7 +51,7 @@ def awaits_split(state: State, inst: InstrumentState, placed: Placed, seen: Sigh
     return trade.at + RECONCILE_NS < seen.at and state.now < seen.at + RECONCILE_NS
 
 
-def _is_at_rest(state: State, inst: InstrumentState) -> bool:
+def _is_at_rest(state: ExecutorState, inst: TradedInstrument) -> bool:
     """Return whether nothing can trade any more, and all trades in old shares are booked."""
     if inst.is_stale or any(each.status != "ending" or inst.unlisted(each) for each in inst.live.values()):
         return False
@@ -54,13 +62,13 @@ def _is_at_rest(state: State, inst: InstrumentState) -> bool:
     return all(placed and awaits_split(state, inst, placed, seen) for placed, seen in waiting)
 
 
-def tasks(inst: InstrumentState) -> list[Task]:
+def tasks(inst: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls needed before a split or a delisting is applied: cancel open orders, and read a quote."""
-    quote = Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
-    return [*(Task(Rank.CANCEL, placed) for placed in inst.live.values()), quote]
+    quote = VenueCall(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
+    return [*(VenueCall(Rank.CANCEL, placed) for placed in inst.live.values()), quote]
 
 
-def settle(state: State, inst: InstrumentState) -> None:
+def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     """Apply the oldest pending split or delisting, once no old order can fill and the venue quotes
     post-split prices.
     """
@@ -75,7 +83,7 @@ def settle(state: State, inst: InstrumentState) -> None:
     if inst.position != action.held:
         text = f"the book applied a {action.action} to {action.held}, but the position is now {plain(inst.position)}"
         advice = "Close it at the venue, and take it out of the book with `quorum control write-off`."
-        report(state, Difference("position", action.key, text, advice))
+        report(state, VenueMismatch("position", action.key, text, advice))
     for order in list(inst.orders.values()):
         is_old_entry = order.role == "entry" and order.arrival <= last
         if not is_split or (is_old_entry and in_new_shares(order.left, action) < action.lot_size):
@@ -96,7 +104,7 @@ def settle(state: State, inst: InstrumentState) -> None:
     inst.doubt()
 
 
-def _quotes_new_shares(inst: InstrumentState, split: CorporateActionApplied) -> bool:
+def _quotes_new_shares(inst: TradedInstrument, split: CorporateActionApplied) -> bool:
     """Return whether the bid is nearer to the new price than to the old one, or has moved since the split."""
     if inst.quote is None or inst.quoted_at <= split.observed_at:
         return False

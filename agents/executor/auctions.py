@@ -9,8 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorum.agents.executor.log import end, report
-from quorum.agents.executor.state import SEND_WITHIN_NS, Difference, InstrumentState, Order, Placed, State
-from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.executor.state import (
+    SEND_WITHIN_NS,
+    ExecutorState,
+    Placed,
+    RequestedOrder,
+    TradedInstrument,
+    VenueMismatch,
+)
+from quorum.agents.executor.tasks import Rank, VenueCall
 from quorum.ledger.order_states import PROTECTIVE, SIGN
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import OrderExpired
@@ -23,17 +30,17 @@ OVERDUE_NS = 5 * NS_PER_MIN
 """Time after its auction at which an order is canceled. The venue may have queued it for the next day's."""
 
 
-def _cutoff(order: Order) -> int:
+def _cutoff(order: RequestedOrder) -> int:
     request = order.request
     return request.auction_at - CUTOFF_NS[request.auction] if request.auction else 0
 
 
-def is_due(state: State, inst: InstrumentState, order: Order) -> bool:
+def is_due(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an order may be sent now: its earliest send time has come, or it can join its auction."""
     return order.request.place_from <= state.now or may_join(state, inst, order)
 
 
-def may_join(state: State, inst: InstrumentState, order: Order) -> bool:
+def may_join(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether to send an order to its opening or closing auction now. Each order gets only one attempt."""
     request, left_ns = order.request, _cutoff(order) - state.now
     has_auctions = inst.market.has_auctions and state.account.uses_auctions
@@ -45,7 +52,7 @@ def may_join(state: State, inst: InstrumentState, order: Order) -> bool:
     return not (is_early or request.post_only or request.is_stop_entry or _is_in_the_way(inst, order))
 
 
-def _is_in_the_way(inst: InstrumentState, order: Order) -> bool:
+def _is_in_the_way(inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an order in the auction would hold up a stop, a target or the other half of a reversal."""
     side, others = order.request.side, [each for each in inst.orders.values() if each is not order and each.is_wanted]
     guards = [each for each in others if each.role in PROTECTIVE and each.lot not in inst.orders and inst.position]
@@ -56,19 +63,19 @@ def _is_in_the_way(inst: InstrumentState, order: Order) -> bool:
     return is_reversal or any(each.is_triggered or (leaves_some and each.role == "stop") for each in guards)
 
 
-def is_binding(state: State, placed: Placed) -> bool:
+def is_binding(state: ExecutorState, placed: Placed) -> bool:
     """Return whether an auction order can no longer be canceled, because the venue's cut-off time has passed."""
     return placed.is_in_auction and _cutoff(placed.order) <= state.now < placed.order.request.auction_at
 
 
-def cancels(state: State, inst: InstrumentState) -> Iterator[Task]:
+def cancels(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
     """Yield cancels for auction orders that block another order, or are still open well after their auction."""
     for placed in (each for each in inst.live.values() if each.is_in_auction):
         if state.now >= placed.order.request.auction_at + OVERDUE_NS or _is_in_the_way(inst, placed.order):
-            yield Task(Rank.CANCEL, placed)
+            yield VenueCall(Rank.CANCEL, placed)
 
 
-def settle(state: State, inst: InstrumentState) -> None:
+def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     """Expire unsent on-close orders once the close has passed, since a broker would queue them overnight.
 
     An exit that has missed the open expires too. Also report auction orders whose cancel came after the cut-off time.
@@ -83,10 +90,10 @@ def settle(state: State, inst: InstrumentState) -> None:
             order.is_reported_binding = True
             text = f"the {order.role} at the {request.auction} is past the venue's cut-off, and cannot be canceled"
             advice = "Expect it to fill. Keep the book and its executor running, so that they follow it up."
-            report(state, Difference("order", request.instrument, text, advice, halts=False))
+            report(state, VenueMismatch("order", request.instrument, text, advice, halts=False))
 
 
-def _has_missed_its_time(state: State, order: Order) -> bool:
+def _has_missed_its_time(state: ExecutorState, order: RequestedOrder) -> bool:
     """Return whether an exit that waited for the open was never sent, as after an outage.
 
     The strategy may have changed its mind on the bars since. If it has not, the desk sends a new exit at once.
@@ -96,8 +103,8 @@ def _has_missed_its_time(state: State, order: Order) -> bool:
     return is_unsent and 0 < request.place_from < state.now - OVERDUE_NS
 
 
-def report_refusal(state: State, order: Order, reason: str) -> None:
+def report_refusal(state: ExecutorState, order: RequestedOrder, reason: str) -> None:
     """Alert that the venue has refused an auction order, which will be sent as an ordinary order instead."""
     text = f"the venue has refused an {order.role} at the {order.request.auction}: {reason}"
     advice = "It is sent as an ordinary order at that time. If the account has no auctions, set its `auctions: false`."
-    report(state, Difference("market", order.request.instrument, text, advice, halts=False))
+    report(state, VenueMismatch("market", order.request.instrument, text, advice, halts=False))

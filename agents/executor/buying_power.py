@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.executor.state import POLL_NS, State
+from quorum.agents.executor.state import POLL_NS, ExecutorState
 from quorum.ledger.money import UNLIMITED
 from quorum.schemas.events.execution import Side
 
@@ -17,7 +17,7 @@ AMPLE = 2
 """Multiple of an entry's cost from which an older figure will do."""
 
 
-def available(state: State, side: Side) -> Decimal:
+def available(state: ExecutorState, side: Side) -> Decimal:
     """Return the largest notional that the broker's buying power allows for an entry; infinite if it reports none.
 
     A short sale reserves more than its notional, so the result is lower for `sell`.
@@ -27,14 +27,14 @@ def available(state: State, side: Side) -> Decimal:
     return state.buying_power if side == "buy" else state.buying_power / SHORT_RESERVE
 
 
-def must_be_read(state: State, side: Side, cost: Decimal) -> bool:
+def must_be_read(state: ExecutorState, side: Side, cost: Decimal) -> bool:
     """Return whether to fetch the broker's buying power again before an entry, because it is both tight and out of
     date.
     """
     return available(state, side) < AMPLE * cost and state.now - state.buying_power_at >= POLL_NS
 
 
-def will_grow(state: State) -> bool:
+def will_grow(state: ExecutorState) -> bool:
     """Return whether buying power is about to rise, because an exit is due or an order in flight will release its
     reserve.
     """

@@ -42,18 +42,18 @@ from quorum.agents.executor.state import (
     URGENT_TRIES,
     WATCH_NS,
     Amendment,
-    Backoff,
-    InstrumentState,
-    Order,
+    CallBackoff,
+    ExecutorState,
     Placed,
-    State,
+    RequestedOrder,
+    TradedInstrument,
     sealed,
 )
-from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.agents.executor.tasks import PlannedOrder, Rank, VenueCall
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S, Event, derived_id
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 from quorum.schemas.venue import Market, Quote, Refusal
@@ -66,8 +66,12 @@ URGENT_PAUSE_S = 0.5
 
 
 def restore(
-    book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market], history: Iterable[Event]
-) -> State:
+    book: str,
+    account: AccountSettings,
+    instruments: Iterable[Instrument],
+    listed: Iterable[Market],
+    history: Iterable[Event],
+) -> ExecutorState:
     """Rebuild the executor's state after a restart, from the logged orders and fills.
 
     `listed` has the venue's markets.
@@ -75,19 +79,23 @@ def restore(
     return resumed(replayed(blank(book, account, instruments, listed), history, {}))
 
 
-def blank(book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market]) -> State:
+def blank(
+    book: str, account: AccountSettings, instruments: Iterable[Instrument], listed: Iterable[Market]
+) -> ExecutorState:
     """Return the executor's initial state, with no orders or positions."""
     known = {market.instrument: market for market in listed}
     states = {
-        each.id: InstrumentState(
+        each.id: TradedInstrument(
             known.get(each.id) or markets.delisted(each), other=account.other_holdings.get(each.id, ZERO)
         )
         for each in instruments
     }
-    return State(book, account, states)
+    return ExecutorState(book, account, states)
 
 
-def replayed(state: State, history: Iterable[Event], applied: dict[tuple[type[Event], str], None]) -> State:
+def replayed(
+    state: ExecutorState, history: Iterable[Event], applied: dict[tuple[type[Event], str], None]
+) -> ExecutorState:
     """Update the executor's state in place with logged orders and fills, and return it.
 
     `applied` tracks the events seen so far, so that duplicates are skipped.
@@ -104,7 +112,7 @@ def replayed(state: State, history: Iterable[Event], applied: dict[tuple[type[Ev
     return state
 
 
-def resumed(state: State) -> State:
+def resumed(state: ExecutorState) -> ExecutorState:
     """Mark a state that was rebuilt from the log, so that the venue is checked for orders sent but not logged before a
     crash.
     """
@@ -116,7 +124,7 @@ def resumed(state: State) -> State:
     return state
 
 
-def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Command]]:
+def step(state: ExecutorState, given: m.Input) -> tuple[ExecutorState, list[Event], list[m.Command]]:
     """Advance the executor by one input, and return its state, the events to log and the calls to make to the venue.
 
     The state is changed in place. Only a clock event produces a call.
@@ -128,10 +136,10 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
             for key in given.pushed:
                 trades.on_push(state.instruments[key])
             commands = _on_tick(state)
-        elif isinstance(given, m.Answer):
+        elif isinstance(given, m.VenueAnswer):
             state.now, state.turn = given.now, state.turn + 1
             _on_answer(state, given)
-        elif isinstance(given, m.Pause):
+        elif isinstance(given, m.BookPause):
             state.paused_at = max(state.paused_at, given.at)
         elif isinstance(given, m.Kill):
             state.killed_at = max(state.killed_at, given.at)
@@ -141,7 +149,7 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
     return state, events, commands
 
 
-def unsafe_to_leave(state: State) -> list[str]:
+def unsafe_to_leave(state: ExecutorState) -> list[str]:
     """Return the instruments that make a shutdown unsafe: a stop is missing, or an open entry could fill
     without one.
     """
@@ -152,14 +160,14 @@ def unsafe_to_leave(state: State) -> list[str]:
 # Ticks
 
 
-def _on_tick(state: State) -> list[m.Command]:
+def _on_tick(state: ExecutorState) -> list[m.Command]:
     if not state.started_at:
         state.started_at = state.markets_read_at = state.now
     log.turn_day(state, state.now)
     state.reconcile_at = min(state.reconcile_at, inventory.due_at(state))
     if not state.round and state.now >= state.reconcile_at:
         state.round, state.round_at = reconcile.reads(state), state.now
-    tasks = [Task(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
+    tasks = [VenueCall(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
     tasks.append(markets.task(state))
     for order in list(state.strays.values()):
         log.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
@@ -181,7 +189,7 @@ def _on_tick(state: State) -> list[m.Command]:
     return [_command(state, first)]
 
 
-def _command(state: State, task: Task) -> m.Command:
+def _command(state: ExecutorState, task: VenueCall) -> m.Command:
     what = task.what
     if isinstance(what, list):
         return _place(state, what)
@@ -194,7 +202,7 @@ def _command(state: State, task: Task) -> m.Command:
     return what
 
 
-def _duties(state: State, inst: InstrumentState) -> Iterable[Task]:
+def _duties(state: ExecutorState, inst: TradedInstrument) -> Iterable[VenueCall]:
     if inst.is_listed and unlogged.is_catching_up(state, inst):
         return ()
     share_count.review(state, inst)
@@ -204,14 +212,14 @@ def _duties(state: State, inst: InstrumentState) -> Iterable[Task]:
     return [*_lapsed(state, inst), *_changes(state, inst)]
 
 
-def _lapsed(state: State, inst: InstrumentState) -> list[Task]:
+def _lapsed(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
     """Return the cancels of the day orders that stand in for immediate-or-cancel orders."""
     if inst.market.has_ioc:
         return []
-    return [Task(Rank.CANCEL, placed) for placed in inst.live.values() if placed.lapses_at <= state.now]
+    return [VenueCall(Rank.CANCEL, placed) for placed in inst.live.values() if placed.lapses_at <= state.now]
 
 
-def _settle(state: State, inst: InstrumentState) -> None:
+def _settle(state: ExecutorState, inst: TradedInstrument) -> None:
     """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
     if inst.actions:
         actions.settle(state, inst)
@@ -232,22 +240,24 @@ def _settle(state: State, inst: InstrumentState) -> None:
     entries.settle(state, inst)
 
 
-def _is_over(state: State, order: Order) -> bool:
+def _is_over(state: ExecutorState, order: RequestedOrder) -> bool:
     return not order.is_wanted or 0 < order.request.expires_at <= state.now
 
 
-def _changes(state: State, inst: InstrumentState) -> list[Task]:
+def _changes(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
     if not (inst.opened_at and inst.is_listed):
         return []
     if inst.actions:
         return actions.tasks(inst)
     if inst.releases:
-        return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
+        return [VenueCall(Rank.CANCEL, placed) for placed in inst.live.values()]
     if share_count.must_wait(state, inst):
         return share_count.tasks(state, inst)
-    tasks = [Task(Rank.CANCEL, cancel) for cancel in reconcile.cancels_for_kill(state, inst)]
-    tasks += [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    tasks = [VenueCall(Rank.CANCEL, cancel) for cancel in reconcile.cancels_for_kill(state, inst)]
+    tasks += [
+        VenueCall(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)
+    ]
     tasks += auctions.cancels(state, inst)
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
@@ -258,7 +268,7 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     return tasks
 
 
-def _needs_look(state: State, look: m.ReadOrders, task: Task) -> bool:
+def _needs_look(state: ExecutorState, look: m.ReadOrders, task: VenueCall) -> bool:
     """Return whether a task depends on the owner's open orders. Only an entry waits for a list that fails."""
     what, has_failed = task.what, _endpoint(state, look) in state.backoffs
     if isinstance(what, list):
@@ -266,27 +276,29 @@ def _needs_look(state: State, look: m.ReadOrders, task: Task) -> bool:
     return isinstance(what, Placed) and (what.order.role, what.status) == ("stop", "open") and not has_failed
 
 
-def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
-    yield from (Task(Rank.PROTECT, each, unlogged.sought_from(state, inst)) for each in unlogged.lookups(state, inst))
+def _questions(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
+    yield from (
+        VenueCall(Rank.PROTECT, each, unlogged.sought_from(state, inst)) for each in unlogged.lookups(state, inst)
+    )
     for placed in inst.live.values():
         if placed.find_at <= state.now:
-            yield Task(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
+            yield VenueCall(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
     for placed in trades.to_identify(state, inst):
-        yield Task(Rank.CLARIFY, m.Find(placed.placement))
+        yield VenueCall(Rank.CLARIFY, m.Find(placed.placement))
     for venue_order in trades.to_attribute(state, inst):
-        yield Task(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
+        yield VenueCall(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
     for count in trades.to_count(state, inst):
-        yield Task(Rank.CLARIFY, count)
+        yield VenueCall(Rank.CLARIFY, count)
     if inst.orders and inst.blocker:
-        yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.listed_at + WATCH_NS)
+        yield VenueCall(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.listed_at + WATCH_NS)
     elif (inst.live or inst.forgotten) and inst.orders_at <= state.now:
-        yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
+        yield VenueCall(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
     if inst.opened_at and inst.trades_at <= state.now and (inst.is_stale or inst.live or inst.position):
         read = m.ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
-        yield Task(Rank.POLL if inst.is_steady and not inst.is_pushed else Rank.CLARIFY, read, inst.trades_at)
+        yield VenueCall(Rank.POLL if inst.is_steady and not inst.is_pushed else Rank.CLARIFY, read, inst.trades_at)
 
 
-def _in_turn(state: State, tasks: list[Task]) -> list[Task]:
+def _in_turn(state: ExecutorState, tasks: list[VenueCall]) -> list[VenueCall]:
     """Leave out the reads and entries that would use up a rate limit for which a more urgent call is waiting.
 
     Those that have not been put off themselves wait only briefly: the limit may not apply to them. In an instrument
@@ -308,14 +320,14 @@ def _in_turn(state: State, tasks: list[Task]) -> list[Task]:
     ]
 
 
-def _awaits_lookup(state: State, placed: Placed) -> bool:
+def _awaits_lookup(state: ExecutorState, placed: Placed) -> bool:
     """Return whether repeating a cancel that the venue has served would only take the turn of its lookup."""
     name, inst = placed.placement.id, state.instruments[placed.placement.instrument]
     is_served = placed.cancels >= (protection.MAX_CANCELS if inst.is_guarded else 1)  # so many let an exit go ahead
     return is_served and (m.Cancel, name) not in state.backoffs and 0 < state.times_put_off(m.Find, name) < URGENT_TRIES
 
 
-def _is_ready(state: State, task: Task) -> bool:
+def _is_ready(state: ExecutorState, task: VenueCall) -> bool:
     what = task.what
     if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
         must_wait = _awaits_lookup(state, what) or auctions.is_binding(state, what)
@@ -323,19 +335,19 @@ def _is_ready(state: State, task: Task) -> bool:
     return max(task.due, _backoff(state, task).until) <= state.now
 
 
-def _urgency(state: State, task: Task) -> tuple[Rank, int]:
+def _urgency(state: ExecutorState, task: VenueCall) -> tuple[Rank, int]:
     """Return the key by which the lowest task wins. Calls that keep failing take turns after all the others."""
     backoff = _backoff(state, task)
     return (task.rank, task.due) if backoff.failures < MAX_FAILURES else (Rank.RETRY, backoff.until)
 
 
-def _backoff(state: State, task: Task) -> Backoff:
+def _backoff(state: ExecutorState, task: VenueCall) -> CallBackoff:
     what = m.Cancel(task.what.placement, "") if isinstance(task.what, Placed) else task.what
     endpoint = (m.Place, what[0].order.request.id) if isinstance(what, list) else _endpoint(state, what)
-    return state.backoffs.get(endpoint) or Backoff()
+    return state.backoffs.get(endpoint) or CallBackoff()
 
 
-def _place(state: State, drafts: list[Draft]) -> m.Place:
+def _place(state: ExecutorState, drafts: list[PlannedOrder]) -> m.Place:
     """Record placements, each under a client order id that the venue has never taken."""
     names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
     order = drafts[0].order
@@ -351,7 +363,7 @@ def _place(state: State, drafts: list[Draft]) -> m.Place:
     return m.Place(tuple(replace(inst.live[name].placement, is_repeatable=is_repeatable) for name in names))
 
 
-def _cancel(state: State, placed: Placed) -> m.Cancel:
+def _cancel(state: ExecutorState, placed: Placed) -> m.Cancel:
     """Record a cancel, so that an executor that has been replaced cannot start one. It ends both legs of an OCO."""
     for leg in (placed, state.instruments[placed.placement.instrument].live.get(placed.partner)):
         if leg:
@@ -360,12 +372,12 @@ def _cancel(state: State, placed: Placed) -> m.Cancel:
     return m.Cancel(placed.placement, placed.venue_orders[-1] if placed.venue_orders else "")
 
 
-def _may_amend(state: State, placed: Placed) -> bool:
+def _may_amend(state: ExecutorState, placed: Placed) -> bool:
     is_untouched = placed.is_steady and not (placed.booked or placed.partner or placed.order.is_triggered)
     return is_untouched and state.instruments[placed.placement.instrument].market.amends_stops and not state.cut_off_at
 
 
-def _amend(state: State, placed: Placed, new: Amendment) -> m.Amend:
+def _amend(state: ExecutorState, placed: Placed, new: Amendment) -> m.Amend:
     """Record a cancel, but first ask for the terms that make it unnecessary."""
     log.signal(state, placed, "cancel", quantity=plain(max(new.quantity, placed.placement.quantity)))
     placed.find_at, placed.amendment = 0, new
@@ -375,15 +387,15 @@ def _amend(state: State, placed: Placed, new: Amendment) -> m.Amend:
 # Answers
 
 
-def _on_answer(state: State, answer: m.Answer) -> None:
+def _on_answer(state: ExecutorState, answer: m.VenueAnswer) -> None:
     command, result = answer.command, answer.result
     if isinstance(result, Quote) and min(result.bid, result.ask) <= 0:  # an empty order book is no price
-        result = m.Failure()
+        result = m.VenueFailure()
     _pace(state, command, result)
     if isinstance(command, m.Cancel | m.Amend):
         reports.on_asked(state, command)
     is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
-    if isinstance(result, m.Failure):
+    if isinstance(result, m.VenueFailure):
         if result.unreadable:
             _on_unreadable(state, command, result)
         if isinstance(command, m.Place | m.ReadQuote):  # markets take seconds to download, so a stop goes first
@@ -398,7 +410,7 @@ def _on_answer(state: State, answer: m.Answer) -> None:
         trades.book_trades(state, inst)
 
 
-def _on_unreadable(state: State, command: m.Command, failure: m.Failure) -> None:
+def _on_unreadable(state: ExecutorState, command: m.Command, failure: m.VenueFailure) -> None:
     """Rule out entries, and go on protecting the position. Such an answer never proves that something is absent."""
     markets.on_unreadable(state, m.instrument_of(command), failure.unreadable)
     match command:
@@ -414,7 +426,7 @@ def _on_unreadable(state: State, command: m.Command, failure: m.Failure) -> None
             placed.seems_refused = inst.may_repeat_stop and not (placed.is_repeated or is_move)
 
 
-def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per command
+def _learn(state: ExecutorState, answer: m.VenueAnswer) -> None:  # noqa: C901 # one case per command
     result = answer.result
     match answer.command:
         case m.Place(placements):
@@ -441,16 +453,18 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
             inst.quote, inst.quoted_at, inst.last_price = result, state.now, result.bid
 
 
-def _pace(state: State, command: m.Command, result: object) -> None:
+def _pace(state: ExecutorState, command: m.Command, result: object) -> None:
     """Back off after a failure or a rate limit, and bring the next reconciliation forward."""
     now, endpoint = state.now, _endpoint(state, command)
-    if isinstance(result, m.Failure | Refusal):
+    if isinstance(result, m.VenueFailure | Refusal):
         state.reconcile_at = min(state.reconcile_at, now + POLL_NS)
-        if isinstance(result, m.Failure) or result.kind in ("busy", "late"):
+        if isinstance(result, m.VenueFailure) or result.kind in ("busy", "late"):
             state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > now - OVERLAP_NS}
             asked_s = result.retry_after_s if isinstance(result, Refusal) else 0
-            waits = [(state.backoffs.setdefault(endpoint, Backoff()), 2)]
-            has_waited = isinstance(command, m.Place) and isinstance(result, m.Failure)  # a timeout is pause enough
+            waits = [(state.backoffs.setdefault(endpoint, CallBackoff()), 2)]
+            has_waited = isinstance(command, m.Place) and isinstance(
+                result, m.VenueFailure
+            )  # a timeout is pause enough
             since = state.asked_at if has_waited else now
             is_urgent = any(protection.lacks_stop(inst) for inst in state.instruments.values() if inst.is_listed)
             is_close = isinstance(command, m.Place) and _first_leg(state, command).is_close
@@ -469,27 +483,27 @@ def _pace(state: State, command: m.Command, result: object) -> None:
     state.backoffs.pop(endpoint, None)
 
 
-def _queue(state: State, backoff: Backoff, result: m.Failure | Refusal) -> None:
+def _queue(state: ExecutorState, backoff: CallBackoff, result: m.VenueFailure | Refusal) -> None:
     """Have calls queue when one is first put off, and again whenever one that goes ahead of it fares no better."""
-    is_put_off = result.is_throttled if isinstance(result, m.Failure) else result.kind == "busy"
+    is_put_off = result.is_throttled if isinstance(result, m.VenueFailure) else result.kind == "busy"
     backoff.put_off_at = (backoff.put_off_at or state.now) if is_put_off else 0
-    if is_put_off and isinstance(result, m.Failure):
+    if is_put_off and isinstance(result, m.VenueFailure):
         state.throttled_until = state.now + RECONCILE_NS
     if is_put_off and (backoff.failures == 1 or state.has_jumped_queue):
         state.queue_until = state.now + _queue_ns(state)
 
 
-def _queue_ns(state: State) -> int:
+def _queue_ns(state: ExecutorState) -> int:
     """Return how long to wait behind a call that may never be served. A fixed time could match the venue's period."""
     return POLL_NS + (1 + state.turn % 7) * NS_PER_S
 
 
-def _first_leg(state: State, command: m.Place) -> Placed:
+def _first_leg(state: ExecutorState, command: m.Place) -> Placed:
     first = command.placements[0]
     return state.instruments[first.instrument].live[first.id]
 
 
-def _endpoint(state: State, command: m.Command) -> tuple[type, str]:
+def _endpoint(state: ExecutorState, command: m.Command) -> tuple[type, str]:
     """Return what repeats of a command have in common."""
     if isinstance(command, m.Place):
         return m.Place, _first_leg(state, command).order.request.id

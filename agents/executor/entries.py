@@ -19,13 +19,13 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     WATCH_NS,
-    Backoff,
-    InstrumentState,
-    Order,
+    CallBackoff,
+    ExecutorState,
     Placed,
-    State,
+    RequestedOrder,
+    TradedInstrument,
 )
-from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.agents.executor.tasks import PlannedOrder, Rank, VenueCall
 from quorum.ledger.money import UNLIMITED, ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.ledger.order_states import PROTECTIVE, SIGN
 from quorum.ledger.triggers import has_reached, level_of
@@ -61,7 +61,7 @@ AWAITS_SALE = "the orders that would free the buying power for it have not fille
 BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
 
 
-def settle(state: State, inst: InstrumentState) -> None:
+def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     """Update the status of an instrument's entry orders, without calling the venue.
 
     An entry is marked for canceling if its stop or take-profit has triggered. One with no order open at the venue is
@@ -88,7 +88,7 @@ def settle(state: State, inst: InstrumentState) -> None:
             inst.watch(order, order.request.trigger_price or ZERO, state.now)
 
 
-def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
+def _why_withdrawn(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
     """Return why an entry must leave the venue, or an empty string."""
     if state.now < inst.unreadable_until:  # its fill might go unnoticed
         return UNREADABLE
@@ -100,7 +100,7 @@ def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
     return AGAINST_OWNER if _is_against_owner(inst, order) else ""
 
 
-def exposed(inst: InstrumentState) -> list[Placed]:
+def exposed(inst: TradedInstrument) -> list[Placed]:
     """Return the open entry orders that would need a stop placed if they filled.
 
     This includes entries with an attached stop, because that does not protect a partial fill.
@@ -108,7 +108,7 @@ def exposed(inst: InstrumentState) -> list[Placed]:
     return [placed for placed in inst.live.values() if placed.order.role == "entry" and _stops(inst, placed.order)]
 
 
-def in_the_way(inst: InstrumentState, *, stops_wait: bool = False) -> list[Placed]:
+def in_the_way(inst: TradedInstrument, *, stops_wait: bool = False) -> list[Placed]:
     """Return the entry orders to cancel before a stop or an exit, at a venue that forbids open buys and
     sells at once. While the `stops_wait`, only exits count.
     """
@@ -122,20 +122,20 @@ def in_the_way(inst: InstrumentState, *, stops_wait: bool = False) -> list[Place
     return [each for each in entries if inst.foreign or any(o.request.side != each.placement.side for o in due)]
 
 
-def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
+def tasks(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the next venue calls for entries: a quote if stop entries are waiting, and a step for the
     oldest due entry.
     """
     unsent = (o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o))
     waiting = [order for order in unsent if auctions.is_due(state, inst, order)]
     if any(order.request.is_stop_entry for order in waiting):
-        yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
+        yield VenueCall(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
     order = next((each for each in waiting if each.passed_at or not each.request.is_stop_entry), None)
     if order and not _must_wait(state, inst, order):
         yield from _send(state, inst, order)
 
 
-def lookups(state: State) -> Iterator[Task]:
+def lookups(state: ExecutorState) -> Iterator[VenueCall]:
     """Yield status requests for resting entry orders in turn, so that a fill gets its stop sooner than by regular
     polling.
     """
@@ -145,36 +145,38 @@ def lookups(state: State) -> Iterator[Task]:
         if (every := int(inst.market.lookup_s * len(resting) * NS_PER_S)) >= POLL_NS:
             continue
         if inst.market.is_one_sided:  # the list also shows the owner's orders
-            yield Task(Rank.POLL, ReadOrders(inst.market.instrument), inst.listed_at + every)
+            yield VenueCall(Rank.POLL, ReadOrders(inst.market.instrument), inst.listed_at + every)
         else:
-            yield Task(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every)
+            yield VenueCall(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every)
 
 
-def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
+def _send(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> Iterator[VenueCall]:
     """Yield the next step for an entry: a quote or the buying power that it needs, or its placement."""
     positions = {key: each for key, each in state.instruments.items() if each.position}
     stale_ns = 2 * max(POLL_NS, len(positions) * WATCH_NS)  # or the first quote is stale again before the last is read
     for key, other in positions.items():
-        has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
+        has_price = other.is_listed and state.backoffs.get((ReadQuote, key), CallBackoff()).failures < MAX_FAILURES
         if has_price and state.now - other.quoted_at > stale_ns:  # for the day's loss
-            yield Task(Rank.ENTER, ReadQuote(key), order.arrival)
+            yield VenueCall(Rank.ENTER, ReadQuote(key), order.arrival)
             return
     price = inst.price(order.request.side, state.now)
     if price is None:
-        yield Task(Rank.ENTER, ReadQuote(inst.market.instrument), order.arrival)
+        yield VenueCall(Rank.ENTER, ReadQuote(inst.market.instrument), order.arrival)
     elif buying_power.must_be_read(state, order.request.side, order.left * _unit(inst, order, price, MARGIN)):
-        yield Task(Rank.ENTER, ReadHoldings(), order.arrival)
+        yield VenueCall(Rank.ENTER, ReadHoldings(), order.arrival)
     else:
         yield from _send_at(state, inst, order, price)
 
 
-def _unit(inst: InstrumentState, order: Order, price: Decimal, margin: Decimal) -> Decimal:
+def _unit(inst: TradedInstrument, order: RequestedOrder, price: Decimal, margin: Decimal) -> Decimal:
     """Return the highest notional that one unit of an entry is expected to have."""
     worst = order.request.limit_price or price * margin
     return (worst if order.request.side == "buy" else max(worst, price)) * inst.market.multiplier
 
 
-def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) -> Iterator[Task]:
+def _send_at(
+    state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, price: Decimal
+) -> Iterator[VenueCall]:
     """Yield an entry's placement. End it if the price or the position rules it out, unless its time has yet to come."""
     request = order.request
     auction = request.auction if state.now < request.place_from else None
@@ -190,8 +192,8 @@ def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) 
         order.skips_auction = quantity <= ZERO or order.lacks_power or bool(obstacle)
         if not order.skips_auction:
             limit = request.limit_price or _auction_limit(state, inst, order, quantity, price, held)
-            draft = Draft(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
-            yield Task(Rank.ENTER, [draft], order.arrival)
+            draft = PlannedOrder(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
+            yield VenueCall(Rank.ENTER, [draft], order.arrival)
     elif request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
         if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
             end(state, order, OrderCanceled, OPPOSED)
@@ -202,10 +204,12 @@ def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) 
     elif not (order.lacks_power and buying_power.will_grow(state)):
         quantity = floor_to_step(power / unit, inst.market.lot_size) if order.lacks_power else quantity
         if _admit(state, inst, order, quantity, unit, held) and _clear_stops(state, inst, order, price):
-            yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held, min(cash, power))], order.arrival)
+            yield VenueCall(Rank.ENTER, [_draft(inst, order, quantity, price, held, min(cash, power))], order.arrival)
 
 
-def _admit(state: State, inst: InstrumentState, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> bool:
+def _admit(
+    state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, unit: Decimal, held: Decimal
+) -> bool:
     """Return whether the account can take an entry of this size. If not, end the entry."""
     if quantity <= ZERO:
         end(
@@ -219,7 +223,7 @@ def _admit(state: State, inst: InstrumentState, order: Order, quantity: Decimal,
     return not order.is_ended
 
 
-def _clear_stops(state: State, inst: InstrumentState, order: Order, price: Decimal) -> bool:
+def _clear_stops(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, price: Decimal) -> bool:
     """Return whether no stop keeps an entry out of a one-sided market. Otherwise have the stops make way, or end it.
 
     They make way once, and only for an add that can fill at once.
@@ -239,14 +243,19 @@ def _clear_stops(state: State, inst: InstrumentState, order: Order, price: Decim
     return False
 
 
-def _is_clearing(state: State) -> bool:
+def _is_clearing(state: ExecutorState) -> bool:
     """Return whether stops are making way for an add that is not sent yet. Instruments take turns at that."""
     orders = (order for inst in state.instruments.values() for order in inst.orders.values())
     return any(order.is_wanted and not order.placements and state.now < order.stops_wait_until for order in orders)
 
 
 def _auction_limit(
-    state: State, inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal
+    state: ExecutorState,
+    inst: TradedInstrument,
+    order: RequestedOrder,
+    quantity: Decimal,
+    price: Decimal,
+    held: Decimal,
 ) -> Decimal | None:
     """Return the highest price at which a purchase keeps all limits. No order type caps the price of a short sale."""
     if order.request.side == "sell":
@@ -257,14 +266,14 @@ def _auction_limit(
     return floor_to_step(min(unit / inst.market.multiplier, price * AUCTION_BAND), inst.market.tick_size)
 
 
-def _max_cost(inst: InstrumentState, order: Order) -> Decimal:
+def _max_cost(inst: TradedInstrument, order: RequestedOrder) -> Decimal:
     """Return what the book lets a purchase cost before its fee. It is infinite if the book may borrow."""
     if order.request.max_cost is None:
         return UNLIMITED
     return order.request.max_cost / (1 + (inst.market.taker_bps or ZERO) / 10_000)
 
 
-def _spendable(state: State, inst: InstrumentState, quantity: Decimal, unit: Decimal) -> Decimal:
+def _spendable(state: ExecutorState, inst: TradedInstrument, quantity: Decimal, unit: Decimal) -> Decimal:
     """Return what a purchase on spot may cost before its fee, so that the last one of a fully invested book fits.
 
     It is infinite if the balance is unknown, is far too low, or pays for no new position. The venue then decides,
@@ -281,23 +290,23 @@ def _spendable(state: State, inst: InstrumentState, quantity: Decimal, unit: Dec
     return cash if is_usable and quantity * unit - cash <= size * MAX_SHORTFALL else UNLIMITED
 
 
-def _is_too_small(inst: InstrumentState, quantity: Decimal, unit: Decimal) -> bool:
+def _is_too_small(inst: TradedInstrument, quantity: Decimal, unit: Decimal) -> bool:
     return quantity < inst.market.min_quantity or quantity * unit < inst.market.min_notional
 
 
 def _draft(
-    inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
-) -> Draft:
+    inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
+) -> PlannedOrder:
     request, market = order.request, inst.market
     if request.limit_price is None and request.side == "buy" and request.max_notional is not None:
         most = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
         most = min(most, cash / quantity)  # the venue locks the quantity at its limit
-        return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
-    draft = Draft(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
+        return PlannedOrder(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
+    draft = PlannedOrder(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
     return _with_stop(inst, draft._replace(time_in_force="post_only") if request.post_only else draft, price)
 
 
-def _with_stop(inst: InstrumentState, draft: Draft, price: Decimal) -> Draft:
+def _with_stop(inst: TradedInstrument, draft: PlannedOrder, price: Decimal) -> PlannedOrder:
     """Attach its stop to an entry that will rest. Beside those of partial fills it is one too many, so there must be
     no other position that it could close. In a one-sided market, it leaves with its entry before those are placed.
     """
@@ -313,7 +322,7 @@ def _with_stop(inst: InstrumentState, draft: Draft, price: Decimal) -> Draft:
     return draft
 
 
-def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
+def _must_wait(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether something is unclear, or an earlier exit must free the position or the cash first."""
     if any(each.halts for each in state.differences) or state.now - state.reconciled_at > MAX_UNRECONCILED_NS:
         return True
@@ -336,11 +345,11 @@ def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
     )
 
 
-def _is_against_owner(inst: InstrumentState, entry: Order) -> bool:
+def _is_against_owner(inst: TradedInstrument, entry: RequestedOrder) -> bool:
     return inst.market.kind != "spot" and inst.other * SIGN[entry.request.side] < ZERO
 
 
-def _passed_level(state: State, inst: InstrumentState, entry: Order, price: Decimal) -> str:
+def _passed_level(state: ExecutorState, inst: TradedInstrument, entry: RequestedOrder, price: Decimal) -> str:
     """Return the role of a stop that would trigger at once, or of a target that the entry would pay; else nothing."""
     paid = (min if entry.request.side == "buy" else max)(price, entry.request.limit_price or price)
     for order in inst.orders.values():
@@ -351,7 +360,7 @@ def _passed_level(state: State, inst: InstrumentState, entry: Order, price: Deci
     return ""
 
 
-def _is_unsellable(inst: InstrumentState, entry: Order, quantity: Decimal, price: Decimal) -> bool:
+def _is_unsellable(inst: TradedInstrument, entry: RequestedOrder, quantity: Decimal, price: Decimal) -> bool:
     """Return whether the coins would be dust at their stop, which would then lose all of them."""
     kept = floor_to_step(quantity * KEPT, inst.market.lot_size)
     for stop in _stops(inst, entry) if inst.market.kind == "spot" else ():
@@ -361,11 +370,11 @@ def _is_unsellable(inst: InstrumentState, entry: Order, quantity: Decimal, price
     return False
 
 
-def _stops(inst: InstrumentState, entry: Order) -> list[Order]:
+def _stops(inst: TradedInstrument, entry: RequestedOrder) -> list[RequestedOrder]:
     return [o for o in inst.orders.values() if o.role == "stop" and o.lot == entry.lot and o.is_wanted]
 
 
-def _objection(state: State, inst: InstrumentState, order: Order) -> str:
+def _objection(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
     """Return why an entry is ruled out at any price, or an empty string."""
     request, market = order.request, inst.market
     if ban := state.entry_ban or _ban(state, inst, order):
@@ -381,7 +390,7 @@ def _objection(state: State, inst: InstrumentState, order: Order) -> str:
     return ""
 
 
-def _ban(state: State, inst: InstrumentState, order: Order) -> str:
+def _ban(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
     """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
     if inst.market.status != "trading":
         return f"the venue has {inst.market.status} the instrument"
@@ -396,7 +405,9 @@ def _ban(state: State, inst: InstrumentState, order: Order) -> str:
     return AGAINST_OWNER if _is_against_owner(inst, order) else inst.entry_ban
 
 
-def _breach(state: State, inst: InstrumentState, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> str:
+def _breach(
+    state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, unit: Decimal, held: Decimal
+) -> str:
     """Return the limit that an entry would break, or an empty string. `unit` is the notional of one unit."""
     account, market = state.account, inst.market
     if inst.position * SIGN[order.request.side] < ZERO:

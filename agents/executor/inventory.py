@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, WATCH_NS, Inventory, State
+from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, WATCH_NS, ExecutorState, VenueInventory
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import plain
 from quorum.schemas.venue import OrderReport
@@ -14,7 +14,7 @@ def terms_of(order: OrderReport) -> str:
     return f"{order.side} {plain(order.quantity - order.filled):f}{trigger}"
 
 
-def take(state: State) -> Inventory:
+def take(state: ExecutorState) -> VenueInventory:
     """List the positions and open orders that the last reconciliation saw at the venue, as the book's or someone
     else's.
 
@@ -30,10 +30,10 @@ def take(state: State) -> Inventory:
         for order in inst.listing if inst.is_listed else ():
             text = f"order {order.venue_order} in {key} to {terms_of(order)}"
             (books if is_in_doubt or order not in inst.foreign else others).append(text)
-    return Inventory(state.round_at, tuple(books), tuple(others))
+    return VenueInventory(state.round_at, tuple(books), tuple(others))
 
 
-def due_at(state: State) -> int:
+def due_at(state: ExecutorState) -> int:
     """Return when to check the venue next, to confirm that a recent kill switch has left the account flat.
 
     The check waits until closing is done, since both share a rate limit. Even a clean check is repeated: it counts only

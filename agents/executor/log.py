@@ -15,18 +15,18 @@ from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import (
     RECONCILE_NS,
     SEND_WITHIN_NS,
-    Difference,
-    InstrumentState,
-    Lot,
-    Order,
+    ExecutorState,
     Placed,
-    State,
+    RequestedOrder,
+    TradedInstrument,
+    VenueLot,
+    VenueMismatch,
 )
-from quorum.agents.executor.tasks import Draft
+from quorum.agents.executor.tasks import PlannedOrder
 from quorum.ledger.corporate_actions import book_action, new_level, new_lots, restated
 from quorum.ledger.money import UNLIMITED, ZERO, plain, total
 from quorum.ledger.order_states import PROTECTIVE, SIGN
-from quorum.ledger.position import Position, change_position
+from quorum.ledger.position import BookedPosition, change_position
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
@@ -69,7 +69,7 @@ _REDUCING: dict[OrderType, OrderRole] = {
 # Writing
 
 
-def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0, **fields: Any) -> None:  # noqa: ANN401
+def write(state: ExecutorState, kind: type[Event], event_id: str, key: str, at: int = 0, **fields: Any) -> None:  # noqa: ANN401
     """Queue an event for the log, and apply it to the executor's state. `at` is the venue's time, if it gave one."""
     now = state.now
     event = kind(id=event_id, key=key, book=state.book, occurred_at=min(at or now, now), observed_at=now, **fields)
@@ -77,7 +77,7 @@ def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0,
     apply(state, event)
 
 
-def start(state: State, draft: Draft, name: str, send_by: int, partner: str = "") -> None:
+def start(state: ExecutorState, draft: PlannedOrder, name: str, send_by: int, partner: str = "") -> None:
     """Log that an order is about to be sent to the venue, under the client order id `name`."""
     request = draft.order.request
     write(
@@ -99,14 +99,19 @@ def start(state: State, draft: Draft, name: str, send_by: int, partner: str = ""
     )
 
 
-def accept(state: State, order: Order, venue_order: str = "") -> None:
+def accept(state: ExecutorState, order: RequestedOrder, venue_order: str = "") -> None:
     """Emit `OrderAccepted`, unless the order was accepted before or has ended."""
     if not (order.is_accepted or order.is_ended):
         name, key = order.request.id, order.request.instrument
         write(state, OrderAccepted, f"{name}/accepted", key, cause=name, order=name, venue_order=venue_order)
 
 
-def end(state: State, order: Order, kind: type[OrderCanceled | OrderRejected | OrderExpired], reason: str = "") -> None:
+def end(
+    state: ExecutorState,
+    order: RequestedOrder,
+    kind: type[OrderCanceled | OrderRejected | OrderExpired],
+    reason: str = "",
+) -> None:
     """Log that one of the book's orders has been canceled, been rejected or expired, as the event class `kind` says.
 
     A rejection of an order that was already accepted is logged as a cancel.
@@ -118,7 +123,7 @@ def end(state: State, order: Order, kind: type[OrderCanceled | OrderRejected | O
 
 
 def signal(
-    state: State, placed: Placed, what: Signal, venue_order: str = "", reason: str = "", **terms: object
+    state: ExecutorState, placed: Placed, what: Signal, venue_order: str = "", reason: str = "", **terms: object
 ) -> None:
     """Advance the status of an order at the venue by its state machine, and log any new status or venue order id."""
     status, name = TRANSITIONS.get((placed.status, what), placed.status), placed.placement.id
@@ -141,7 +146,7 @@ def signal(
         )
 
 
-def report(state: State, found: Difference) -> None:
+def report(state: ExecutorState, found: VenueMismatch) -> None:
     """Log a mismatch between the book and the venue, which then becomes an alert."""
     name, text = derived_id(f"{found.instrument}/{found.text}", state.book, state.now), as_name(found.text)
     write(
@@ -159,7 +164,7 @@ def report(state: State, found: Difference) -> None:
 # Applying
 
 
-def take(state: State, request: Request) -> None:
+def take(state: ExecutorState, request: Request) -> None:
     """Add an order request or a cancel request from the topic `orders` to the executor's state."""
     inst = state.instruments.get(request.instrument)
     if isinstance(request, CancelRequested):
@@ -183,9 +188,9 @@ def take(state: State, request: Request) -> None:
             inst.actions[request.id] = request, state.arrivals
 
 
-def _take_order(state: State, inst: InstrumentState | None, request: OrderRequested) -> None:
+def _take_order(state: ExecutorState, inst: TradedInstrument | None, request: OrderRequested) -> None:
     state.arrivals += 1
-    order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
+    order = RequestedOrder(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
         inst.orders[request.id] = order
         inst.count_again()
@@ -196,7 +201,7 @@ def _take_order(state: State, inst: InstrumentState | None, request: OrderReques
         state.strays[request.id] = order
 
 
-def apply(state: State, event: Event) -> None:
+def apply(state: ExecutorState, event: Event) -> None:
     """Update the executor's state with one of its own events, such as a fill or a change of an order's status."""
     inst = state.instruments.get(event.key)
     if inst is None:
@@ -211,7 +216,7 @@ def apply(state: State, event: Event) -> None:
         state.pnl_today = pnl_before
 
 
-def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> None:  # noqa: C901 # one case per event
+def _apply_to_instrument(state: ExecutorState, inst: TradedInstrument, event: Event) -> None:  # noqa: C901 # one case per event
     match event:
         case OrderAccepted() if event.order in inst.orders:
             inst.orders[event.order].is_accepted = True
@@ -244,13 +249,13 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
     _note_share(inst, event.occurred_at)
 
 
-def turn_day(state: State, now: int) -> None:
+def turn_day(state: ExecutorState, now: int) -> None:
     """Reset the daily limits at midnight UTC."""
     if now // NS_PER_DAY > state.day:
         state.day, state.entries_today, state.pnl_today = now // NS_PER_DAY, 0, ZERO
 
 
-def margined_cost(state: State) -> Decimal:
+def margined_cost(state: ExecutorState) -> Decimal:
     """Return the total entry cost of the open perpetual positions.
 
     The book deducts that cost from its cash and the venue does not, so their cash balances differ by this amount.
@@ -258,7 +263,7 @@ def margined_cost(state: State) -> Decimal:
     return total(inst.cost for inst in state.instruments.values() if inst.market.kind == "perpetual")
 
 
-def _agree(state: State, inst: InstrumentState, event: AccountReconciled) -> None:
+def _agree(state: ExecutorState, inst: TradedInstrument, event: AccountReconciled) -> None:
     at = event.occurred_at
     inst.opened_at, inst.agreed_at, inst.may_lack_trades = inst.opened_at or at, at, False
     inst.trades_until, inst.funding_until = max(inst.trades_until, at), max(inst.funding_until, at)
@@ -269,7 +274,7 @@ def _agree(state: State, inst: InstrumentState, event: AccountReconciled) -> Non
         inst.other = event.other_holding
 
 
-def _note_share(inst: InstrumentState, at: int) -> None:
+def _note_share(inst: TradedInstrument, at: int) -> None:
     if inst.market.kind == "perpetual":
         held = inst.position + inst.other
         share = inst.position / held if inst.other and held else Decimal(1)
@@ -277,7 +282,7 @@ def _note_share(inst: InstrumentState, at: int) -> None:
             inst.shares.append((at, share))
 
 
-def _close(state: State, inst: InstrumentState, order_id: str) -> None:
+def _close(state: ExecutorState, inst: TradedInstrument, order_id: str) -> None:
     if order := inst.orders.pop(order_id, None):
         order.is_ended = True
         if order.role == "stop":
@@ -290,7 +295,7 @@ def _close(state: State, inst: InstrumentState, order_id: str) -> None:
         del inst.lots[order_id]
 
 
-def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None:
+def _start(state: ExecutorState, inst: TradedInstrument, event: PlacementStarted) -> None:
     order, stop = inst.orders.get(event.order) or inst.ended_stops[event.order], inst.orders.get(event.stop)
     earlier = (*inst.live.values(), *reversed(inst.past.values())) if inst.market.attaches_stops else ()
     placement = Placement(
@@ -320,7 +325,7 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
         order.is_triggered = True
 
 
-def _change(inst: InstrumentState, event: PlacementChanged) -> None:
+def _change(inst: TradedInstrument, event: PlacementChanged) -> None:
     placed = inst.known(event.placement)
     if placed is None:
         return
@@ -345,7 +350,7 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         del inst.past[next(iter(inst.past))]
 
 
-def _count_outcome(inst: InstrumentState, placed: Placed, event: PlacementChanged) -> None:
+def _count_outcome(inst: TradedInstrument, placed: Placed, event: PlacementChanged) -> None:
     """Count a placement that was found or missed. Either way its id is used up: the venue may have forgotten it."""
     inst.pass_over(event.book, placed)
     if placed.status == "sent" and event.status == "missing":
@@ -357,7 +362,7 @@ def _count_outcome(inst: InstrumentState, placed: Placed, event: PlacementChange
             other.is_overtaken = other is not placed and not other.is_immediate
 
 
-def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
+def _fill(state: ExecutorState, inst: TradedInstrument, event: OrderFilled) -> None:
     if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
     inst.booked[event.id], inst.last_price, inst.leeway = event.occurred_at, event.price, ZERO
@@ -372,7 +377,7 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
         order.filled += event.quantity
         order.is_triggered |= order.role in PROTECTIVE
         if order.role == "entry":
-            inst.lots.setdefault(event.order, Lot(event.price))
+            inst.lots.setdefault(event.order, VenueLot(event.price))
             if state.now and state.now < event.occurred_at + RECONCILE_NS and inst.count == "due":
                 inst.count = "agrees"  # holdings may lag behind a fresh fill, and its stop must not wait for them
     elif event.cause:
@@ -383,7 +388,7 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
         _close(state, inst, event.order)
 
 
-def _adjust(state: State, inst: InstrumentState, event: PositionAdjusted) -> None:
+def _adjust(state: ExecutorState, inst: TradedInstrument, event: PositionAdjusted) -> None:
     inst.booked[event.id] = event.occurred_at
     if event.reason != "fee":
         inst.write_offs += 1
@@ -394,12 +399,12 @@ def _adjust(state: State, inst: InstrumentState, event: PositionAdjusted) -> Non
     _trade(state, inst, event.quantity, event.price, order.lot if order else event.order)
 
 
-def _follow(inst: InstrumentState, cause: str) -> None:
+def _follow(inst: TradedInstrument, cause: str) -> None:
     """Restate the position, and the orders from before a corporate action. A restart has read the later ones too."""
     if cause not in inst.actions:
         return
     action, last = inst.actions.pop(cause)
-    position = Position(quantity=inst.position, cost=inst.cost)
+    position = BookedPosition(quantity=inst.position, cost=inst.cost)
     book_action(position, action)
     inst.position, inst.cost, inst.last_price = position.quantity, position.cost, action.price
     inst.live, inst.shortfall = {}, ZERO
@@ -416,7 +421,7 @@ def _follow(inst: InstrumentState, cause: str) -> None:
             order.request, order.filled = restated(order.request, order.filled, action)
 
 
-def _trade(state: State, inst: InstrumentState, change: Decimal, price: Decimal, own_lot: str) -> None:
+def _trade(state: ExecutorState, inst: TradedInstrument, change: Decimal, price: Decimal, own_lot: str) -> None:
     """Change the position. What it closes comes out of `own_lot` first, then out of the oldest lots."""
     closed = min(abs(change), abs(inst.position)) if change * inst.position < ZERO else ZERO
     opened = abs(change) - closed
@@ -427,12 +432,12 @@ def _trade(state: State, inst: InstrumentState, change: Decimal, price: Decimal,
     if own_lot in inst.lots:
         inst.lots[own_lot].quantity += opened
     inst.lots = {name: lot for name, lot in inst.lots.items() if lot.quantity or name in inst.orders}
-    position, notional = Position(quantity=inst.position, cost=inst.cost), change * price * inst.market.multiplier
+    position, notional = BookedPosition(quantity=inst.position, cost=inst.cost), change * price * inst.market.multiplier
     _pay(state, notional, -change_position(position, change, notional))
     inst.position, inst.cost = position.quantity, position.cost
 
 
-def _pay(state: State, cash: Decimal, loss: Decimal) -> None:
+def _pay(state: ExecutorState, cash: Decimal, loss: Decimal) -> None:
     state.pnl_today -= loss
     if state.balance is not None:
         state.balance -= cash

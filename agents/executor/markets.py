@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
-from quorum.agents.executor.state import FILTERS_NS, RECONCILE_NS, Difference, InstrumentState, State
-from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.executor.state import FILTERS_NS, RECONCILE_NS, ExecutorState, TradedInstrument, VenueMismatch
+from quorum.agents.executor.tasks import Rank, VenueCall
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import FINEST_TICK, plain, total
 from quorum.schemas.base import NS_PER_MIN
@@ -41,19 +41,19 @@ def delisted(instrument: Instrument) -> Market:
     )
 
 
-def task(state: State) -> Task:
+def task(state: ExecutorState) -> VenueCall:
     """Schedule the next fetch of the venue's lot sizes, ticks and trading status.
 
     It is due at once after a rejected order, every minute while a position or an order is stuck, and otherwise rarely.
     """
     if state.markets_at <= state.now:
-        return Task(Rank.RECHECK, ReadMarkets())
+        return VenueCall(Rank.RECHECK, ReadMarkets())
     closed = (inst for inst in state.instruments.values() if inst.market.status != "trading" or inst.failing_since)
     is_stuck = any(inst.position or inst.orders for inst in closed)
-    return Task(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else FILTERS_NS))
+    return VenueCall(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else FILTERS_NS))
 
 
-def on_markets(state: State, listed: Sequence[Market]) -> None:
+def on_markets(state: ExecutorState, listed: Sequence[Market]) -> None:
     """Store the venue's current lot sizes, ticks and minimums. If they changed, retry the rejected orders at once."""
     known = {market.instrument: market for market in listed}
     for key, inst in state.instruments.items():
@@ -63,7 +63,7 @@ def on_markets(state: State, listed: Sequence[Market]) -> None:
         changes = [f"{name} {plain(getattr(new, name))}" for name in LIMITS if getattr(new, name) != getattr(old, name)]
         if changes and inst.is_listed:
             advice = "Stops and exits follow it. Run `quorum venue check`, or entries may be rejected."
-            report(state, Difference("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
+            report(state, VenueMismatch("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
         inst.market, inst.forgotten = new, inst.forgotten if inst.is_listed else None
         inst.doubt()
         state.round, state.reconcile_at = [], 0
@@ -72,7 +72,7 @@ def on_markets(state: State, listed: Sequence[Market]) -> None:
     state.markets_read_at, state.markets_at = state.now, NEVER
 
 
-def on_unreadable(state: State, instrument: str, answer: str) -> None:
+def on_unreadable(state: ExecutorState, instrument: str, answer: str) -> None:
     """Block entries for a while after a venue response that cannot be parsed.
 
     Only the response's instrument is blocked, or all instruments if the response was about the account.
@@ -81,11 +81,11 @@ def on_unreadable(state: State, instrument: str, answer: str) -> None:
         if instrument in ("", key):
             if inst.unreadable_until <= state.now:
                 advice = "Check the position at the venue. Stops stay; entries resume 15 minutes after the last one."
-                report(state, Difference("market", key, answer, advice, halts=False))
+                report(state, VenueMismatch("market", key, answer, advice, halts=False))
             inst.unreadable_until = state.now + UNREADABLE_NS
 
 
-def trouble(state: State, inst: InstrumentState) -> Iterator[Difference]:
+def trouble(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield a report for each problem that keeps an instrument from trading, such as a halt or a delisting at the
     venue.
     """
@@ -95,20 +95,20 @@ def trouble(state: State, inst: InstrumentState) -> Iterator[Difference]:
         text = f"the venue has {status} it"
         if inst.has_shares and inst.position and not inst.is_listed:
             text += f" or renamed it: the book holds {plain(inst.position)}, the venue {plain(inst.held)} by this name"
-        yield Difference("market", key, text, advice, halts=False)
+        yield VenueMismatch("market", key, text, advice, halts=False)
     elif _is_silent(state, inst):
         advice = f"Check its position and its stop at the venue; the executor's log has the error. {WRITE_OFF}"
-        yield Difference("market", key, "the venue does not answer questions about it", advice, halts=False)
+        yield VenueMismatch("market", key, "the venue does not answer questions about it", advice, halts=False)
     elif inst.entry_ban:
         advice = "Nothing is opened in it. Run `quorum venue check`."
-        yield Difference("market", key, inst.entry_ban, advice, halts=False)
+        yield VenueMismatch("market", key, inst.entry_ban, advice, halts=False)
 
 
-def _is_silent(state: State, inst: InstrumentState) -> bool:
+def _is_silent(state: ExecutorState, inst: TradedInstrument) -> bool:
     return 0 < inst.failing_since < state.now - RECONCILE_NS
 
 
-def release(state: State, inst: InstrumentState) -> None:
+def release(state: ExecutorState, inst: TradedInstrument) -> None:
     """Remove a position from the accounts without trading, as an operator has asked.
 
     This waits until its orders are canceled and their fills are booked, unless the venue makes that impossible.
@@ -124,7 +124,7 @@ def release(state: State, inst: InstrumentState) -> None:
     if unlisted := total(map(inst.unlisted, inst.live.values())):
         text = f"the book's orders have traded {plain(unlisted)} whose prices the venue does not list"
         advice = "The write-off's price counts instead. Compare the venue's statement, and correct the book's `cash`."
-        report(state, Difference("trades", request.instrument, text, advice, halts=False))
+        report(state, VenueMismatch("trades", request.instrument, text, advice, halts=False))
     change = {"quantity": plain(-inst.position), "price": request.price, "reason": "write_off", "order": request.id}
     write(state, PositionAdjusted, f"{request.id}/released", request.instrument, 0, cause=request.id, **change)
     for order in list(inst.orders.values()):

@@ -98,7 +98,7 @@ class Tick(Struct, frozen=True):
     """Instruments in which the venue has announced a trade since the last tick."""
 
 
-class Pause(Struct, frozen=True):
+class BookPause(Struct, frozen=True):
     """Tells the executor directly when an operator paused the book, so that it obeys even if the trading
     core is down.
     """
@@ -114,7 +114,7 @@ class Kill(Struct, frozen=True):
     at: int
 
 
-class Failure(Struct, frozen=True):
+class VenueFailure(Struct, frozen=True):
     """The result of a venue call that failed, as by a timeout. The venue may or may not have carried it out."""
 
     unreadable: str = ""
@@ -124,8 +124,8 @@ class Failure(Struct, frozen=True):
     is_throttled: bool = False
 
 
-class Answer(Struct, frozen=True):
-    """The result of the executor's last call to the venue: what the adapter returned, or a `Failure`."""
+class VenueAnswer(Struct, frozen=True):
+    """The result of the executor's last call to the venue: what the adapter returned, or a `VenueFailure`."""
 
     now: int
     command: Command
@@ -133,8 +133,8 @@ class Answer(Struct, frozen=True):
 
 
 Request = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApplied
-Halt = Pause | Kill
-Input = Request | Halt | Tick | Answer
+Halt = BookPause | Kill
+Input = Request | Halt | Tick | VenueAnswer
 
 
 def original_of(copy: RequestCopied) -> Request | None:

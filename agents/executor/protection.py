@@ -28,14 +28,14 @@ from quorum.agents.executor.state import (
     POLL_NS,
     WATCH_NS,
     Amendment,
-    Backoff,
-    Difference,
-    InstrumentState,
-    Order,
+    CallBackoff,
+    ExecutorState,
     Placed,
-    State,
+    RequestedOrder,
+    TradedInstrument,
+    VenueMismatch,
 )
-from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.agents.executor.tasks import PlannedOrder, Rank, VenueCall
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.ledger.order_states import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
@@ -64,12 +64,12 @@ MIN_GROWTH = Decimal("0.1")
 class Cover(NamedTuple):
     """A stop or a take-profit, with the quantity that it must close and its trigger price."""
 
-    order: Order
+    order: RequestedOrder
     quantity: Decimal
     trigger: Decimal
 
 
-def covers(inst: InstrumentState) -> list[Cover]:
+def covers(inst: TradedInstrument) -> list[Cover]:
     """Return each stop and take-profit that protects an open quantity.
 
     If an entry has two of a kind, the newer is used.
@@ -87,7 +87,7 @@ def covers(inst: InstrumentState) -> list[Cover]:
     return found
 
 
-def _held_limits(state: State, inst: InstrumentState) -> list[Order]:
+def _held_limits(state: ExecutorState, inst: TradedInstrument) -> list[RequestedOrder]:
     """Return the limit exits that may trade now and are not at the venue."""
     wanted = (order for order in inst.orders.values() if order.is_limit_exit and order.is_wanted)
     return [order for order in wanted if order.request.place_from <= state.now and not inst.placed(order)]
@@ -96,7 +96,7 @@ def _held_limits(state: State, inst: InstrumentState) -> list[Order]:
 # What follows without asking the venue
 
 
-def keep_stops(inst: InstrumentState) -> None:
+def keep_stops(inst: TradedInstrument) -> None:
     """Refuse to cancel the only stop of a position that is still open, unless the strategy removed that stop on
     purpose.
 
@@ -112,7 +112,7 @@ def keep_stops(inst: InstrumentState) -> None:
             stop.cancel_reason, stop.refused_cancel = ("", reason) if is_kept else (reason, "")
 
 
-def obey_halts(state: State, inst: InstrumentState) -> None:
+def obey_halts(state: ExecutorState, inst: TradedInstrument) -> None:
     """Cancel the entry orders that were requested before a pause or a kill switch.
 
     If the trading core sends no exits after a kill, close the positions by triggering their stops. A position without a
@@ -137,7 +137,7 @@ def obey_halts(state: State, inst: InstrumentState) -> None:
                 order.cancel_reason = order.cancel_reason or "kill switch"
 
 
-def settle(state: State, inst: InstrumentState) -> None:
+def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     """Update the status of an instrument's closing orders, without calling the venue.
 
     This accepts stops and take-profits, triggers those whose price was passed without the venue acting, writes off
@@ -164,16 +164,16 @@ def blocked_by(order: OrderReport) -> str:
     return f"your open order {order.venue_order} ({order.side} {plain(order.quantity)}) blocks new stops and exits"
 
 
-def _report_blocker(state: State, inst: InstrumentState) -> None:
+def _report_blocker(state: ExecutorState, inst: TradedInstrument) -> None:
     order = inst.blocker
     if order and order.venue_order != inst.reported_blocker:
         text = blocked_by(order)
         advice = "Cancel it at the venue now: the position may have no stop. The executor then carries on by itself."
-        report(state, Difference("stop", inst.market.instrument, text, advice, halts=False))
+        report(state, VenueMismatch("stop", inst.market.instrument, text, advice, halts=False))
     inst.reported_blocker = order.venue_order if order else ""
 
 
-def _reject_moves(state: State, inst: InstrumentState) -> None:
+def _reject_moves(state: ExecutorState, inst: TradedInstrument) -> None:
     """Reject moved stops and take-profits that come too late or that the venue refuses.
 
     The old order then counts again.
@@ -189,25 +189,25 @@ def _reject_moves(state: State, inst: InstrumentState) -> None:
                 end(state, order, OrderRejected, order.last_reason)
 
 
-def _outlasts_position(inst: InstrumentState) -> bool:
+def _outlasts_position(inst: TradedInstrument) -> bool:
     """Return whether stops stay although the venue shows no position: it may be wrong, and they can open none."""
     return ZERO < abs(inst.position) <= inst.shortfall and inst.takes_unlogged_stops
 
 
-def _awaits_venue(inst: InstrumentState, cover: Cover) -> bool:
+def _awaits_venue(inst: TradedInstrument, cover: Cover) -> bool:
     """Return whether a moved stop must rest before it is accepted, since the desk then gives up the old one."""
     order = cover.order
     will_rest = inst.market.has_stops and not order.is_triggered and _tradable(inst, cover.quantity, cover.trigger)
     return bool(order.role == "stop" and order.request.replaces and not order.is_accepted and will_rest)
 
 
-def _stands_in(inst: InstrumentState, old: Order, cover: Cover) -> bool:
+def _stands_in(inst: TradedInstrument, old: RequestedOrder, cover: Cover) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
     is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(inst, cover)
     return is_replaced and (inst.is_guarded or not inst.may_close or _is_pinned(inst))
 
 
-def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
+def _watch(state: ExecutorState, inst: TradedInstrument, cover: Cover) -> None:
     order = cover.order
     if order.is_triggered:
         if order.role == "stop" and inst.watch(order, cover.trigger, state.now) and order.unplaced:
@@ -223,14 +223,14 @@ def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
         part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
         text = f"{part} is being closed, because its stop could not be placed ({order.last_reason or 'unknown error'})"
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
-        report(state, Difference("stop", inst.market.instrument, text, advice))
+        report(state, VenueMismatch("stop", inst.market.instrument, text, advice))
     if inst.watch(order, cover.trigger, state.now):
         is_due |= not rests(inst, cover) or inst.quoted_at - order.passed_at >= POLL_NS
     if is_due:
         inst.trigger(order)
 
 
-def _settle_small_lots(state: State, inst: InstrumentState, active: list[Cover]) -> None:
+def _settle_small_lots(state: ExecutorState, inst: TradedInstrument, active: list[Cover]) -> None:
     """Deal with triggered lots that are below the venue's minimum, once no larger lot is left.
 
     A stop may not trade more than its own entry, so closing several lots together takes an exit from the desk.
@@ -252,10 +252,10 @@ def _settle_small_lots(state: State, inst: InstrumentState, active: list[Cover])
         least = plain(inst.market.min_quantity or inst.market.min_notional)
         role = role_name(order.role)
         text = f"the position of {plain(held)} has reached its {role}, but the venue's minimum order is {least}"
-        report(state, Difference("stop", inst.market.instrument, text, CLOSE_BY_HAND))
+        report(state, VenueMismatch("stop", inst.market.instrument, text, CLOSE_BY_HAND))
 
 
-def _settle_exit(state: State, inst: InstrumentState, order: Order) -> None:
+def _settle_exit(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> None:
     held = inst.closable(order.request.side)
     if order.failures >= MAX_FAILURES:
         end(state, order, OrderRejected, order.last_reason)
@@ -277,13 +277,13 @@ def _settle_exit(state: State, inst: InstrumentState, order: Order) -> None:
         accept(state, order)
 
 
-def _is_closing(inst: InstrumentState) -> bool:
+def _is_closing(inst: TradedInstrument) -> bool:
     """Return whether there is a market exit, or any closing order at the venue."""
     has_exit = any(order.is_market_exit for order in inst.orders.values())
     return has_exit or any(placed.order.role != "entry" for placed in inst.live.values())
 
 
-def _is_dust(inst: InstrumentState, quantity: Decimal) -> bool:
+def _is_dust(inst: TradedInstrument, quantity: Decimal) -> bool:
     """Return whether coins are a remainder that cannot be sold. A whole entry below a new minimum is not."""
     if not (quantity and inst.market.kind == "spot" and inst.is_steady) or _tradable(inst, quantity):
         return False
@@ -291,19 +291,19 @@ def _is_dust(inst: InstrumentState, quantity: Decimal) -> bool:
     return all(quantity < each.placement.quantity * KEPT for each in entries)
 
 
-def _write_off(state: State, inst: InstrumentState, order: Order, quantity: Decimal) -> None:
+def _write_off(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal) -> None:
     """Write off a whole position that should be sold and is below the venue's minimum."""
     market, worth = inst.market, to_cent(quantity * inst.last_price)
     if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
         text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
         advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
-        report(state, Difference("market", market.instrument, text, advice, halts=False))
+        report(state, VenueMismatch("market", market.instrument, text, advice, halts=False))
     name = derived_id(order.request.id, "dust", inst.write_offs)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
     write(state, PositionAdjusted, name, inst.market.instrument, 0, **change)
 
 
-def _tradable(inst: InstrumentState, quantity: Decimal, price: Decimal | None = None) -> Decimal:
+def _tradable(inst: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:
     """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
     market = inst.market
     quantity = floor_to_step(min(quantity, market.max_quantity or quantity), market.lot_size)
@@ -313,7 +313,7 @@ def _tradable(inst: InstrumentState, quantity: Decimal, price: Decimal | None = 
     return ZERO if is_cheap or quantity < market.min_quantity else quantity
 
 
-def rests(inst: InstrumentState, cover: Cover) -> bool:
+def rests(inst: TradedInstrument, cover: Cover) -> bool:
     """Return whether a stop or a take-profit rests at the venue in full, ignoring a remainder that is too small to
     trade.
     """
@@ -321,13 +321,13 @@ def rests(inst: InstrumentState, cover: Cover) -> bool:
     return bool(resting) and not _tradable(inst, max(cover.quantity - resting, ZERO), cover.trigger)
 
 
-def lacks_stop(inst: InstrumentState) -> bool:
+def lacks_stop(inst: TradedInstrument) -> bool:
     """Return whether a position's stop is missing at the venue, although the venue supports stops of that size."""
     stops = (cover for cover in covers(inst) if cover.order.role == "stop" and inst.market.has_stops)
     return any(_tradable(inst, cover.quantity, cover.trigger) and not rests(inst, cover) for cover in stops)
 
 
-def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
+def _awaits_entry(inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit.
 
     Nor does an add that waits in an auction, unless the venue would refuse the exit beside it.
@@ -344,7 +344,7 @@ def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
 # What to ask of the venue
 
 
-def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
+def tasks(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that bring an instrument's stops, take-profits and exits closer to what they should be."""
     active = covers(inst)
     closer, quantity = _closer(state, inst, active)
@@ -363,9 +363,9 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
                 _outlasts_position(inst)
                 or any(cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops)
             ):
-                yield Task(Rank.CANCEL, placed, instead=_moved(inst, placed, stops))
+                yield VenueCall(Rank.CANCEL, placed, instead=_moved(inst, placed, stops))
         elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
-            yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
+            yield VenueCall(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if inst.may_close:
         yield from _close(state, inst, closer, quantity)
         for cover in (each for each in stops if inst.market.has_stops and each.order.may_rest):
@@ -373,10 +373,10 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     yield from _rest_limits(state, inst, active, closer, quantity)
     if (limits := _held_limits(state, inst)) or active:
         every = POLL_NS if not limits and all(rests(inst, cover) for cover in active) else WATCH_NS
-        yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
+        yield VenueCall(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
 
 
-def stops_wait_for_add(state: State, inst: InstrumentState) -> bool:
+def stops_wait_for_add(state: ExecutorState, inst: TradedInstrument) -> bool:
     """Return whether the stops stay off the venue for a few seconds, because it would refuse an add beside them.
 
     The executor watches their prices meanwhile. One that is reached ends the wait.
@@ -386,7 +386,7 @@ def stops_wait_for_add(state: State, inst: InstrumentState) -> bool:
     return any(order.is_wanted and state.now < order.stops_wait_until for order in inst.orders.values())
 
 
-def _moved(inst: InstrumentState, placed: Placed, stops: list[Cover]) -> Amendment | None:
+def _moved(inst: TradedInstrument, placed: Placed, stops: list[Cover]) -> Amendment | None:
     """Return the terms under which a placement would serve the stop that replaces its own."""
     for order, quantity, trigger in stops if inst.may_close and not inst.is_guarded else ():
         lacking = quantity - total(each.left for each in inst.placed(order))
@@ -395,25 +395,27 @@ def _moved(inst: InstrumentState, placed: Placed, stops: list[Cover]) -> Amendme
     return None
 
 
-def _close(state: State, inst: InstrumentState, closer: Order | None, quantity: Decimal) -> Iterator[Task]:
+def _close(
+    state: ExecutorState, inst: TradedInstrument, closer: RequestedOrder | None, quantity: Decimal
+) -> Iterator[VenueCall]:
     """Send a closing order again that may be lost, or send the next one."""
     for placed in inst.live.values():
         if placed.is_lost_close and placed.order.is_wanted and placed.left <= inst.closable(placed.placement.side):
             yield from _resend(state, inst, placed)
     if closer and quantity and _has_room(inst, closer, quantity):
-        task = Task(Rank.PROTECT, [_closing_draft(state, closer, quantity)], _blocked_until(inst))
+        task = VenueCall(Rank.PROTECT, [_closing_draft(state, closer, quantity)], _blocked_until(inst))
         overlaps = any(_may_overlap(inst, order) for order in inst.lost_closers)
         overlaps |= _may_overlap(inst, closer) and closer.unplaced < MAX_LOOKS
         yield from _after_a_look(state, inst, task) if overlaps else [task]
 
 
-def _after_a_look(state: State, inst: InstrumentState, task: Task) -> Iterator[Task]:
+def _after_a_look(state: ExecutorState, inst: TradedInstrument, task: VenueCall) -> Iterator[VenueCall]:
     """Yield an order that overlaps another, or first a read: that one may have filled, or the owner may have bought.
 
     Coins also come without trades, so on spot they are counted first. Trades that keep failing hold nothing up.
     """
     key, is_spot = inst.market.instrument, inst.market.kind == "spot"
-    can_read = state.backoffs.get((ReadTrades, key), Backoff()).failures < MAX_FAILURES
+    can_read = state.backoffs.get((ReadTrades, key), CallBackoff()).failures < MAX_FAILURES
     if is_spot and any(p.is_lost_close and inst.held_turn < p.found_turn for p in inst.live.values()):
         yield task._replace(what=ReadHoldings())
     elif can_read and (inst.traded_turn < inst.held_turn or state.now - inst.traded_at >= FRESH_NS):
@@ -422,16 +424,16 @@ def _after_a_look(state: State, inst: InstrumentState, task: Task) -> Iterator[T
         yield task
 
 
-def _closing_draft(state: State, order: Order, quantity: Decimal) -> Draft:
+def _closing_draft(state: ExecutorState, order: RequestedOrder, quantity: Decimal) -> PlannedOrder:
     if order.is_limit_exit:
-        return Draft(order, "limit", quantity, order.request.limit_price, time_in_force="ioc")
+        return PlannedOrder(order, "limit", quantity, order.request.limit_price, time_in_force="ioc")
     auction = order.request.auction if state.now < order.request.place_from else None
-    return Draft(order, "market", quantity, time_in_force=auction or "gtc")
+    return PlannedOrder(order, "market", quantity, time_in_force=auction or "gtc")
 
 
 def _rest_limits(
-    state: State, inst: InstrumentState, active: list[Cover], closer: Order | None, needed: Decimal
-) -> Iterator[Task]:
+    state: ExecutorState, inst: TradedInstrument, active: list[Cover], closer: RequestedOrder | None, needed: Decimal
+) -> Iterator[VenueCall]:
     """Rest limit exits while nothing else needs the position, and take them down when something does."""
     is_needed = any(cover.order.role == "stop" or cover.order.is_triggered for cover in active)
     due = (o for o in inst.orders.values() if o.passed_at or inst.placed(o) or not o.request.is_stop_entry)
@@ -439,16 +441,16 @@ def _rest_limits(
     for placed in inst.live.values():
         is_resting = placed.order.is_limit_exit and not placed.is_immediate
         if is_resting and (is_needed or _free(inst, placed.placement.side) < needed):
-            yield Task(Rank.CANCEL, placed)
+            yield VenueCall(Rank.CANCEL, placed)
     if is_needed or closer or not inst.may_close or inst.market.status != "trading":
         return
     for order in _held_limits(state, inst):
         limit, free = order.request.limit_price, max(_free(inst, order.request.side), ZERO)
         if order.retry_at <= state.now and (quantity := _tradable(inst, min(order.left, free), limit)):
-            yield Task(Rank.ENTER, [Draft(order, "limit", quantity, limit)], order.arrival)
+            yield VenueCall(Rank.ENTER, [PlannedOrder(order, "limit", quantity, limit)], order.arrival)
 
 
-def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[Order | None, Decimal]:
+def _closer(state: ExecutorState, inst: TradedInstrument, active: list[Cover]) -> tuple[RequestedOrder | None, Decimal]:
     """Return the one order that closes now, and the quantity to send, which is 0 while one is under way."""
     if sent := [placed for placed in inst.live.values() if placed.is_close]:
         for order, quantity, _ in active:
@@ -473,7 +475,7 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)
 
 
-def _may_overtake(inst: InstrumentState, stop: Order, sent: list[Placed]) -> bool:
+def _may_overtake(inst: TradedInstrument, stop: RequestedOrder, sent: list[Placed]) -> bool:
     """Return whether a triggered stop closes without waiting for orders that may be lost, since it may not rest.
 
     That is safe wherever it could rest beside them. Its own is repeated once, if no other entry can fill meanwhile.
@@ -486,32 +488,32 @@ def _may_overtake(inst: InstrumentState, stop: Order, sent: list[Placed]) -> boo
     return all(placed.is_lost_close and not _displaces(inst, placed.order, stop) for placed in sent)
 
 
-def _is_pinned(inst: InstrumentState) -> bool:
+def _is_pinned(inst: TradedInstrument) -> bool:
     """Return whether a stop rests that could not be placed again."""
     is_shut = inst.market.status == "suspended" or inst.blocker is not None
     return is_shut and any(placed.order.role == "stop" for placed in inst.live.values())
 
 
-def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> bool:
+def _displaces(inst: TradedInstrument, closer: RequestedOrder | None, resting: RequestedOrder) -> bool:
     """Return whether a stop or take-profit must leave before `closer` is sent."""
     if closer is None or _may_overlap(inst, closer):
         return False
     return closer.role == "exit" or closer.lot == resting.lot
 
 
-def _may_overlap(inst: InstrumentState, order: Order) -> bool:
+def _may_overlap(inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether a closing order may be lost or keeps getting lost, and the venue keeps it apart from stops."""
     if inst.is_guarded and order.role == "exit":
         return order.unplaced >= MAX_LOST or order in inst.lost_closers
     return order in inst.lost_closers and inst.may_repeat_stop
 
 
-def _counts(inst: InstrumentState, placed: Placed) -> bool:
+def _counts(inst: TradedInstrument, placed: Placed) -> bool:
     """Return whether a closing placement takes up its part of the position."""
     return (placed.order.role == "stop" and not placed.is_lost_close) or not _may_overlap(inst, placed.order)
 
 
-def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
+def _has_room(inst: TradedInstrument, closer: RequestedOrder, quantity: Decimal) -> bool:
     side = closer.request.side
     in_the_way = [p for p in _closing(inst, side) if p.order.role in PROTECTIVE and _displaces(inst, closer, p.order)]
     in_the_way = [placed for placed in in_the_way if _counts(inst, placed)]
@@ -525,18 +527,18 @@ def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
     return is_harmless and spares_no_lot and is_stuck
 
 
-def _closing(inst: InstrumentState, side: Side) -> list[Placed]:
+def _closing(inst: TradedInstrument, side: Side) -> list[Placed]:
     """Return the live placements that close a position. Of the two legs of an OCO order, only the stop counts."""
     closing = (p for p in inst.live.values() if p.order.role != "entry" and p.placement.side == side)
     return [placed for placed in closing if not (placed.order.role == "take_profit" and placed.partner in inst.live)]
 
 
-def _free(inst: InstrumentState, side: Side) -> Decimal:
+def _free(inst: TradedInstrument, side: Side) -> Decimal:
     """Return the quantity that another order may close."""
     return inst.closable(side) - total(p.left for p in _closing(inst, side) if _counts(inst, p))
 
 
-def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
+def rest(state: ExecutorState, inst: TradedInstrument, cover: Cover, active: list[Cover]) -> Iterator[VenueCall]:
     """Work out the venue calls that give a stop its right quantity.
 
     A stop is enlarged by an additional order and not replaced, so the part that is protected stays protected.
@@ -562,9 +564,9 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
             if lacking < ZERO or (grown >= smallest.left * (1 + MIN_GROWTH) and not _is_pinned(inst)):
                 size = _tradable(inst, max(smallest.left + lacking, ZERO), cover.trigger)
                 fits = size and smallest.order is stop and lacking <= max(_free(inst, stop.request.side), ZERO)
-                yield Task(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if fits else None)
+                yield VenueCall(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if fits else None)
     elif lacking <= _free(inst, stop.request.side) + total(placed.left for placed in leaving):
-        drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
+        drafts = [PlannedOrder(stop, "stop", lacking, trigger_price=cover.trigger)]
         for target, quantity, trigger in active if inst.market.has_oco and not stop.failures else ():
             if (
                 target.role == "take_profit"
@@ -572,9 +574,9 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
                 and not target.is_triggered
                 and quantity >= cover.quantity
             ):
-                drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
+                drafts.append(PlannedOrder(target, "take_profit", lacking, trigger_price=trigger))
         due = stop.rest_at if stop.is_triggered else stop.retry_at
-        task = Task(Rank.PROTECT, drafts, max(due, _repeat_at(lost), _blocked_until(inst)))
+        task = VenueCall(Rank.PROTECT, drafts, max(due, _repeat_at(lost), _blocked_until(inst)))
         yield from _after_a_look(state, inst, task) if any(p.status == "open" for p in leaving) else [task]
 
 
@@ -583,25 +585,25 @@ def _repeat_at(lost: list[Placed]) -> int:
     return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S if lost[1:] else 0
 
 
-def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:
+def _repairs(state: ExecutorState, inst: TradedInstrument, cover: Cover) -> Iterator[VenueCall]:
     """Send a stop again that may be lost. Cancel one that was attached for another fill price."""
     for placed in inst.placed(cover.order):
         if placed.may_be_lost:
             yield from _resend(state, inst, placed)
         elif placed.placement.trigger_price != cover.trigger and placed.placement.parent:
-            yield Task(Rank.CANCEL, placed)
+            yield VenueCall(Rank.CANCEL, placed)
 
 
-def _resend(state: State, inst: InstrumentState, placed: Placed) -> Iterator[Task]:
+def _resend(state: ExecutorState, inst: TradedInstrument, placed: Placed) -> Iterator[VenueCall]:
     """Repeat a request once, where the venue takes its id only once."""
     may_repeat = inst.market.has_unique_ids and state.now < placed.placement.send_by
     may_be_free = placed.is_immediate and inst.market.reuses_ids
     if may_repeat and not (placed.is_repeated or placed.seems_refused or may_be_free):
         legs = (leg for name in (placed.placement.id, placed.partner) if (leg := inst.live.get(name)))
-        yield Task(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
+        yield VenueCall(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
 
 
-def _blocked_until(inst: InstrumentState) -> int:
+def _blocked_until(inst: TradedInstrument) -> int:
     """Return until when a stop or an exit waits for entries to leave a one-sided market. Refusals would end it.
 
     An attached stop may lock the position before all of its entry's trades are listed.

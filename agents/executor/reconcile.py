@@ -37,10 +37,10 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     WATCH_NS,
-    Difference,
-    InstrumentState,
+    ExecutorState,
     Placed,
-    State,
+    TradedInstrument,
+    VenueMismatch,
     covered,
 )
 from quorum.ledger.money import UNLIMITED, ZERO, floor_to_step, plain, total
@@ -73,7 +73,7 @@ LOST_FILLS = (
 )
 
 
-def reads(state: State) -> list[Command]:
+def reads(state: ExecutorState) -> list[Command]:
     """Return the venue queries of one reconciliation: open orders, trades and funding, and then balances
     and positions.
     """
@@ -89,7 +89,7 @@ def reads(state: State) -> list[Command]:
     return [*commands, ReadHoldings()]
 
 
-def on_read(state: State, result: object) -> None:
+def on_read(state: ExecutorState, result: object) -> None:
     """Advance a reconciliation to its next query. After the last one, compare the venue's holdings with the book's."""
     del state.round[:1]
     state.failed_reads = 0
@@ -97,7 +97,7 @@ def on_read(state: State, result: object) -> None:
         _compare(state, result)
 
 
-def on_failure(state: State) -> None:
+def on_failure(state: ExecutorState) -> None:
     """Count a failed query of a reconciliation.
 
     Skip it if it keeps failing, so that other instruments are still checked.
@@ -109,9 +109,9 @@ def on_failure(state: State) -> None:
         on_read(state, None)
 
 
-def _compare(state: State, holdings: Holdings) -> None:
+def _compare(state: ExecutorState, holdings: Holdings) -> None:
     """Report what differs for the second time, and record where book and venue agree."""
-    found: list[Difference] = []
+    found: list[VenueMismatch] = []
     for key, inst in state.instruments.items():
         if key in state.skipped and not inst.failing_since:  # the venue answers, so it may have dropped the instrument
             inst.failing_since = state.now
@@ -147,7 +147,7 @@ def _compare(state: State, holdings: Holdings) -> None:
         state.reconcile_at = state.now + WATCH_NS  # a stop may be waiting
 
 
-def _agree(state: State, inst: InstrumentState, balance: Decimal | None) -> None:
+def _agree(state: ExecutorState, inst: TradedInstrument, balance: Decimal | None) -> None:
     """Record an agreement every day, and whenever it settles something that a restart must know."""
     key, is_new_balance = inst.market.instrument, state.balance is None and balance is not None
     is_due = state.now - inst.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(inst)
@@ -157,17 +157,17 @@ def _agree(state: State, inst: InstrumentState, balance: Decimal | None) -> None
         write(state, AccountReconciled, name, key, inst.trades_until, balance=balance, other_holding=other)
 
 
-def _is_comparable(inst: InstrumentState) -> bool:
+def _is_comparable(inst: TradedInstrument) -> bool:
     return inst.is_reachable and not inst.actions and (inst.is_steady or not inst.opened_at)
 
 
-def _has_lost_placement(inst: InstrumentState) -> bool:
+def _has_lost_placement(inst: TradedInstrument) -> bool:
     """Return whether an order may have traded unseen since book and venue agreed. Only brokers forget trades."""
     lost = (each for each in inst.past.values() if each.status == "lost" and each.changed_at > inst.agreed_at)
     return inst.market.kind != "spot" and any(lost)
 
 
-def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[Difference]:
+def _position(state: ExecutorState, inst: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
     key, change = inst.market.instrument, inst.held - inst.other - inst.position
     if not inst.opened_at:
@@ -181,7 +181,7 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
             )
             who, advice = ("the executor's log", LOST_FILLS) if inst.forgotten else ("the book", advice)
             text = f"{who} holds {plain(inst.position)}, the venue {plain(inst.held - inst.other)}"
-            yield Difference("position", key, text, advice)
+            yield VenueMismatch("position", key, text, advice)
         return
     may_be_ours = _has_lost_placement(inst)
     by_book = total(each.left for each in inst.live.values() if each.placement.side == "sell")
@@ -209,7 +209,7 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
         text = f"the book holds {plain(inst.position)}, the venue {plain(held)}"
         if by_owner:
             text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
-        found = Difference("position", key, text, advice)
+        found = VenueMismatch("position", key, text, advice)
         _confirm_shortfall(state, inst, found, shortfall)
         yield found
     else:
@@ -219,7 +219,7 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
         inst.shortfall, inst.unexplained = ZERO, inst.held - inst.other - inst.position
 
 
-def _confirm_shortfall(state: State, inst: InstrumentState, found: Difference, shortfall: Decimal) -> None:
+def _confirm_shortfall(state: ExecutorState, inst: TradedInstrument, found: VenueMismatch, shortfall: Decimal) -> None:
     """Have stops and exits shrink if the last round has found the same."""
     if state.now < inst.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
         state.differences.pop(found, None)
@@ -229,7 +229,7 @@ def _confirm_shortfall(state: State, inst: InstrumentState, found: Difference, s
         inst.is_confirmed, inst.shortfall = True, shortfall
 
 
-def _altered(state: State, inst: InstrumentState) -> Iterator[Difference]:
+def _altered(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield the stops that rest with other terms, and have them replaced the second time.
 
     Venues shrink reduce-only orders to the position, so a smaller one counts only if it leaves some of that bare.
@@ -245,18 +245,18 @@ def _altered(state: State, inst: InstrumentState) -> Iterator[Difference]:
                 f" to {plain(shown.quantity)} at {shown.trigger_price or sent.trigger_price}"
             )
             advice = "A running executor replaces it. Check that it has, and do not edit the book's orders."
-            found = Difference("stop", inst.market.instrument, text, advice)
+            found = VenueMismatch("stop", inst.market.instrument, text, advice)
             can_return = inst.may_close and inst.market.status == "trading" and not (inst.blocker or state.cut_off_at)
             if found in state.differences and can_return and not inst.shortfall:
                 signal(state, placed, "cancel")
             yield found
 
 
-def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
+def _forgotten(inst: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield the book's orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
     if inst.has_lost_orders:
         text = "the log has lost orders of the open position, so its stop and exits may not work"
-        yield Difference("stop", inst.market.instrument, text, KEEP_STOP)
+        yield VenueMismatch("stop", inst.market.instrument, text, KEEP_STOP)
     replaceable = total(each.quantity for each in covers(inst) if each.order.role == "stop")
     waiting = [stop for stop in inst.orders.values() if stop.lot not in inst.lots and not inst.is_steady]
     for order in inst.forgotten or ():
@@ -271,12 +271,12 @@ def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
         yield _not_in_log(order, advice)
 
 
-def _not_in_log(order: OrderReport, advice: str) -> Difference:
+def _not_in_log(order: OrderReport, advice: str) -> VenueMismatch:
     text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
-    return Difference("order", order.instrument, text, advice)
+    return VenueMismatch("order", order.instrument, text, advice)
 
 
-def cancels_for_kill(state: State, inst: InstrumentState) -> Iterator[Cancel]:
+def cancels_for_kill(state: ExecutorState, inst: TradedInstrument) -> Iterator[Cancel]:
     """Yield a cancel for one of the book's orders that is missing from the log and blocks the kill switch from closing.
 
     Stops are canceled last. The market must be open, and two reconciliations must have found that the logged stops
@@ -301,7 +301,7 @@ def cancels_for_kill(state: State, inst: InstrumentState) -> Iterator[Cancel]:
         yield Cancel(placement, order.venue_order)
 
 
-def record_cancel(state: State, cancel: Cancel) -> None:
+def record_cancel(state: ExecutorState, cancel: Cancel) -> None:
     """Log that an order which is missing from the log will be canceled, before the cancel is sent.
 
     An executor that has been replaced cannot write to the log, and so cannot send the cancel. The cancel is repeated if
@@ -312,7 +312,7 @@ def record_cancel(state: State, cancel: Cancel) -> None:
     del state.differences[_not_in_log(order, CANCEL_IT)]
     inst.orders_at, state.reconcile_at = 0, min(state.reconcile_at, state.now + WATCH_NS)
     text = f"the kill cancels order {order.venue_order}, which the log lacks"
-    report(state, Difference("order", order.instrument, text, "Check that the position closes.", halts=False))
+    report(state, VenueMismatch("order", order.instrument, text, "Check that the position closes.", halts=False))
 
 
 def _awaited_since(placed: Placed) -> int:
@@ -321,7 +321,7 @@ def _awaited_since(placed: Placed) -> int:
     return max(placed.changed_at, placed.order.request.auction_at if is_deferred else 0)
 
 
-def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
+def _stuck(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
     key, long_ago = inst.market.instrument, state.now - inst.market.in_flight_s * NS_PER_S
     is_brief_outage = inst.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
     for name, placed in inst.live.items():
@@ -331,26 +331,28 @@ def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
                 "Check the position and its stop at the venue now, "
                 "then book the trades with `quorum venue check --missed-trades` (docs/runbook/missed-trades.md)."
             )
-            yield Difference("trades", key, text, advice)
+            yield VenueMismatch("trades", key, text, advice)
         elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:
             text = f"the venue does not say what became of order {name}"
-            yield Difference("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
+            yield VenueMismatch("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
     for order in inst.orders.values():
         if order.refused_cancel and inst.position:
             text = f"the desk has canceled the stop of a position of {plain(inst.position)}; the executor keeps it"
             advice = "The desk has the wrong position: find the fill that the venue does not list."
-            yield Difference("stop", key, text, advice)
+            yield VenueMismatch("stop", key, text, advice)
         elif order.is_triggered and order.failures >= MAX_FAILURES and inst.position:
             text = f"the venue refuses to close the position for its {role_name(order.role)}"
-            yield Difference("stop", key, text, CLOSE_BY_HAND)
+            yield VenueMismatch("stop", key, text, CLOSE_BY_HAND)
         elif (
             order.unplaced >= MAX_UNPLACED and inst.position and (order.is_triggered or order.role in ("stop", "exit"))
         ):
             advice = "Protect or close the position at the venue now, and check that the account may still trade."
-            yield Difference("stop", key, f"the venue answers, but does not take the {role_name(order.role)}", advice)
+            yield VenueMismatch(
+                "stop", key, f"the venue answers, but does not take the {role_name(order.role)}", advice
+            )
 
 
-def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:
+def _comparable_balance(state: ExecutorState, holdings: Holdings) -> Decimal | None:
     """Return the balance, unless it is in motion. Brokers settle open positions without a trade that shows it."""
     instruments = [inst for inst in state.instruments.values() if inst.is_listed]
     is_moving = any(
@@ -362,7 +364,7 @@ def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:
     return None
 
 
-def _drift(state: State, balance: Decimal) -> Difference | None:
+def _drift(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
     if state.balance is None:
         return None
     expected = state.balance + margined_cost(state)
@@ -377,10 +379,10 @@ def _drift(state: State, balance: Decimal) -> Difference | None:
         return None
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."
-    return Difference("balance", market.instrument, text, advice, halts=False)
+    return VenueMismatch("balance", market.instrument, text, advice, halts=False)
 
 
-def unfinished(inst: InstrumentState) -> str:
+def unfinished(inst: TradedInstrument) -> str:
     """Describe the work that failed venue calls have left undone, such as a fill without a stop; empty if there is
     none.
     """
@@ -395,7 +397,7 @@ def unfinished(inst: InstrumentState) -> str:
     return ""
 
 
-def unprotected(inst: InstrumentState) -> Decimal:
+def unprotected(inst: TradedInstrument) -> Decimal:
     """Return the quantity of a position that no stop at the venue covers, rounded down to whole lots."""
     resting = total(each.left for each in inst.live.values() if each.order.role == "stop" and each.status == "open")
     return plain(floor_to_step(max(abs(inst.position) - resting, ZERO), inst.market.lot_size))

@@ -18,12 +18,12 @@ from quorum.agents.executor.state import (
     RECONCILE_NS,
     URGENT_TRIES,
     WATCH_NS,
-    Backoff,
-    Difference,
-    InstrumentState,
-    Order,
+    CallBackoff,
+    ExecutorState,
     Placed,
-    State,
+    RequestedOrder,
+    TradedInstrument,
+    VenueMismatch,
     sealed,
 )
 from quorum.agents.state.snapshot import NEVER
@@ -40,7 +40,7 @@ INSISTENT_TRIES = 20
 """Number of tries after which a closing order lets the stop return after all, unless reads meet a rate limit too."""
 
 
-def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
+def on_placed(state: ExecutorState, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
     """Handle the venue's response to new orders.
 
     An order that it omits, or calls a duplicate, is looked up afterwards.
@@ -55,7 +55,7 @@ def on_placed(state: State, placements: Sequence[Placement], result: list[OrderR
             _see(state, inst, placed, listed)
 
 
-def on_asked(state: State, command: Cancel | Amend) -> None:
+def on_asked(state: ExecutorState, command: Cancel | Amend) -> None:
     """Schedule a repeat cancel after a cancel or an amendment was sent, whatever the venue replied.
 
     The repeat is dropped once a status lookup shows that the order has ended or has its new terms.
@@ -68,7 +68,7 @@ def on_asked(state: State, command: Cancel | Amend) -> None:
     placed.cancel_at = max(again_at, state.pause.until) + NS_PER_S
 
 
-def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
+def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | None) -> None:
     """Handle the result of an order status lookup.
 
     "Unknown order" is believed only once so much time has passed that the order cannot still be on its way.
@@ -87,7 +87,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         _miss(state, inst, placed)
 
 
-def on_identified(state: State, inst: InstrumentState, venue_order: str, name: str) -> None:
+def on_identified(state: ExecutorState, inst: TradedInstrument, venue_order: str, name: str) -> None:
     """Link a venue's order id to its client order id, so that an entry's fills can be booked even if status lookups
     fail.
     """
@@ -99,7 +99,7 @@ def on_identified(state: State, inst: InstrumentState, venue_order: str, name: s
         signal(state, placed, "seen_open", venue_order)
 
 
-def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
+def _miss(state: ExecutorState, inst: TradedInstrument, placed: Placed) -> None:
     order = placed.order
     if placed.status == "sent" and order.role == "stop":
         order.failures += not (placed.seems_refused or placed.is_overtaken)
@@ -111,7 +111,7 @@ def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     _recount(state, inst)
 
 
-def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
+def on_open_orders(state: ExecutorState, inst: TradedInstrument, listing: Sequence[OrderReport]) -> None:
     """Compare the venue's list of open orders with ours, and schedule a status lookup for each of ours that is missing.
 
     If lookups fail, an order that is missing from two lists counts as ended, and the trades show how much of it filled.
@@ -142,18 +142,18 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         inst.forgotten = forgotten
         _recount(state, inst)
     for placed in list(inst.live.values()):
-        cannot_find = state.backoffs.get((Find, placed.placement.id), Backoff()).failures >= MAX_FAILURES
+        cannot_find = state.backoffs.get((Find, placed.placement.id), CallBackoff()).failures >= MAX_FAILURES
         if cannot_find and _should_be_listed(state, inst, placed) and 0 < placed.unlisted_at <= state.now - POLL_NS:
             _miss(state, inst, placed)
 
 
-def _note_listing(inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
+def _note_listing(inst: TradedInstrument, listing: Sequence[OrderReport]) -> None:
     if any(order not in listing for order in inst.listing if order.trigger_price):
         inst.count_again()  # brokers adjust, replace or cancel stops at a split
     inst.listing = list(listing)
 
 
-def _note_foreign(inst: InstrumentState, unknown: list[OrderReport]) -> None:
+def _note_foreign(inst: TradedInstrument, unknown: list[OrderReport]) -> None:
     """Keep the owner's orders. An attached stop is known only by its terms until its entry's fill is booked."""
     stops = (p.placement.attached for p in (*inst.live.values(), *inst.past.values()) if p.placement.stop_id)
     attached, was_blocked = {(stop.side, stop.trigger_price) for stop in stops}, inst.blocker
@@ -162,26 +162,26 @@ def _note_foreign(inst: InstrumentState, unknown: list[OrderReport]) -> None:
         order.retry_at = order.rest_at = 0
 
 
-def _should_be_listed(state: State, inst: InstrumentState, placed: Placed) -> bool:
+def _should_be_listed(state: ExecutorState, inst: TradedInstrument, placed: Placed) -> bool:
     """Return whether a placement is open unless it has ended. Only a lookup settles an entry: it could trade twice."""
     if placed.status == "sent":
         return placed.order.role != "entry" and state.asked_at > _deadline(inst, placed.placement)
     return placed.status in ("open", "canceling")
 
 
-def _recount(state: State, inst: InstrumentState) -> None:
+def _recount(state: ExecutorState, inst: TradedInstrument) -> None:
     """Have trades and holdings read before anything is closed."""
     inst.doubt()
     inst.count_again()
     inst.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
 
 
-def _deadline(inst: InstrumentState, placement: Placement) -> int:
+def _deadline(inst: TradedInstrument, placement: Placement) -> int:
     """Return when a placement is visible at the latest, even if a frozen executor sent it at the last moment."""
     return placement.send_by + inst.market.in_flight_s * NS_PER_S
 
 
-def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport) -> None:
+def _see(state: ExecutorState, inst: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
     if listed.status == "rejected" and placed.status == "sent" and not listed.filled:
         _refuse(state, inst, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
         return
@@ -209,7 +209,9 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     placed.find_at = state.again_at(placed.changed_at) if listed.is_estimate else NEVER
 
 
-def _plan_retry(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport, *, is_young: bool) -> None:
+def _plan_retry(
+    state: ExecutorState, inst: TradedInstrument, placed: Placed, listed: OrderReport, *, is_young: bool
+) -> None:
     """Decide when an order whose placement has ended is tried again."""
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
@@ -225,7 +227,7 @@ def _plan_retry(state: State, inst: InstrumentState, placed: Placed, listed: Ord
         _defer(placed, state.now + POLL_NS)
 
 
-def _report_inactive(state: State, order: Order) -> None:
+def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
     """Alert once if the venue holds back a closing order. A second one could reverse the position."""
     if order.role != "entry" and not order.is_reported_inactive:
         order.is_reported_inactive = True
@@ -233,10 +235,10 @@ def _report_inactive(state: State, order: Order) -> None:
             f"the venue lists the {role_name(order.role)} as inactive, so it may not trade",
             "Check it there now.",
         )
-        report(state, Difference("stop", order.request.instrument, text, advice, halts=False))
+        report(state, VenueMismatch("stop", order.request.instrument, text, advice, halts=False))
 
 
-def _compare_terms(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport) -> None:
+def _compare_terms(state: ExecutorState, inst: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
     """Record an amendment that has taken effect, and notice one that someone else has made."""
     before, placed.altered = placed.altered, None
     if listed.status != "open" or listed.filled or placed.booked or placed.placement.order_type != "stop":
@@ -256,7 +258,7 @@ def _compare_terms(state: State, inst: InstrumentState, placed: Placed, listed: 
         placed.amendment, placed.cancel_at = None, 0
 
 
-def is_edited(inst: InstrumentState, placed: Placed, listed: OrderReport) -> bool:
+def is_edited(inst: TradedInstrument, placed: Placed, listed: OrderReport) -> bool:
     """Return whether someone else has enlarged or moved a stop at the venue.
 
     A stock broker's own adjustments for splits and dividends are allowed for.
@@ -269,7 +271,7 @@ def is_edited(inst: InstrumentState, placed: Placed, listed: OrderReport) -> boo
     return has_moved and listed.quantity == placed.placement.quantity and not may_be_dividend
 
 
-def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:
+def _refuse(state: ExecutorState, inst: TradedInstrument, placed: Placed, refusal: Refusal) -> None:
     order = placed.order
     signal(state, placed, "refusal", reason=refusal.reason)
     is_busy = refusal.kind == "busy" and inst.market.status != "suspended"
@@ -292,7 +294,7 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         _retry_close(state, inst, placed, refusal)
 
 
-def _retry_close(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:
+def _retry_close(state: ExecutorState, inst: TradedInstrument, placed: Placed, refusal: Refusal) -> None:
     """Decide when and how a refused stop, target or exit is tried again."""
     order = placed.order
     inst.doubt()  # the position may be smaller than it seems
@@ -309,7 +311,7 @@ def _retry_close(state: State, inst: InstrumentState, placed: Placed, refusal: R
         _fail(state, placed)
 
 
-def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
+def _wait_out(state: ExecutorState, inst: TradedInstrument, placed: Placed) -> None:
     """Wait for a busy venue. If that lasts, check once whether it has suspended the market.
 
     If it puts off the returning stop too, the closing order keeps its turn for a while. Otherwise, placing and
@@ -325,7 +327,7 @@ def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
         _give_way(inst, placed, state.now + min(order.unplaced * NS_PER_S, POLL_NS))
 
 
-def _reject_entry(state: State, order: Order, refusal: Refusal) -> None:
+def _reject_entry(state: ExecutorState, order: RequestedOrder, refusal: Refusal) -> None:
     """End an entry that the venue has refused. A lack of funds also raises an alert."""
     if refusal.kind == "forbidden":
         end(state, order, OrderCanceled, f"{DECLINED}the venue forbids it: {refusal.reason}")
@@ -333,10 +335,10 @@ def _reject_entry(state: State, order: Order, refusal: Refusal) -> None:
     end(state, order, OrderRejected, refusal.reason)
     if refusal.kind == "funds":
         text, advice = "the account cannot pay for an entry", "Fund it, or lower the book's `cash`."
-        report(state, Difference("balance", order.request.instrument, text, advice, halts=False))
+        report(state, VenueMismatch("balance", order.request.instrument, text, advice, halts=False))
 
 
-def _give_way(inst: InstrumentState, placed: Placed, until: int) -> None:
+def _give_way(inst: TradedInstrument, placed: Placed, until: int) -> None:
     """Let the stop return for a while, if a closing order that needs its place fails to arrive."""
     order = placed.order
     is_closing = placed.is_close or (placed.is_in_auction and order.role == "exit")
@@ -346,7 +348,7 @@ def _give_way(inst: InstrumentState, placed: Placed, until: int) -> None:
         order.retry_at = until
 
 
-def _fail(state: State, placed: Placed) -> None:
+def _fail(state: ExecutorState, placed: Placed) -> None:
     """Count a failure, and wait. Without the log, no market order can take over from a stop, so that hardly waits."""
     order = placed.order
     order.failures += bool(state.cut_off_at) or not placed.is_fallback

@@ -12,8 +12,15 @@ from decimal import Decimal
 from quorum.agents.executor.inventory import terms_of
 from quorum.agents.executor.log import end
 from quorum.agents.executor.messages import ReadHoldings, ReadTrades
-from quorum.agents.executor.state import MAX_FAILURES, Backoff, Difference, InstrumentState, State, covered
-from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.executor.state import (
+    MAX_FAILURES,
+    CallBackoff,
+    ExecutorState,
+    TradedInstrument,
+    VenueMismatch,
+    covered,
+)
+from quorum.agents.executor.tasks import Rank, VenueCall
 from quorum.ledger.money import ZERO, plain
 from quorum.schemas.events.execution import OrderRejected
 
@@ -27,7 +34,7 @@ WAY_OUT = (
 )
 
 
-def differs(inst: InstrumentState) -> bool:
+def differs(inst: TradedInstrument) -> bool:
     """Return whether the broker's share count differs from the book's in a way that an unannounced split
     could explain.
     """
@@ -37,7 +44,7 @@ def differs(inst: InstrumentState) -> bool:
     return lacks_some or abs(inst.held - inst.other - inst.position) > inst.leeway or _has_split_stop(inst)
 
 
-def _has_split_stop(inst: InstrumentState) -> bool:
+def _has_split_stop(inst: TradedInstrument) -> bool:
     """Return whether a stop has a new quantity and trigger, but its old value. The new shares may come later."""
     sent = {number: each.placement for each in inst.live.values() if each.is_steady for number in each.venue_orders}
     for shown in inst.listing:
@@ -48,7 +55,7 @@ def _has_split_stop(inst: InstrumentState) -> bool:
     return False
 
 
-def on_holdings(state: State, inst: InstrumentState) -> None:
+def on_holdings(state: ExecutorState, inst: TradedInstrument) -> None:
     """Compare the broker's share count with the book's.
 
     Start a reconciliation if no pending fill explains a difference.
@@ -61,7 +68,7 @@ def on_holdings(state: State, inst: InstrumentState) -> None:
         inst.count = "agrees"
 
 
-def review(state: State, inst: InstrumentState) -> None:
+def review(state: ExecutorState, inst: TradedInstrument) -> None:
     """Lift a halt over a share count that now agrees, and request a new count before an order that
     waited for the open.
     """
@@ -71,7 +78,7 @@ def review(state: State, inst: InstrumentState) -> None:
         inst.count_again()
 
 
-def must_wait(state: State, inst: InstrumentState) -> bool:
+def must_wait(state: ExecutorState, inst: TradedInstrument) -> bool:
     """Return whether orders must wait because the broker's share count differs from the book's, or is being checked.
 
     If the check itself keeps failing, stops and exits are not held up.
@@ -84,17 +91,17 @@ def must_wait(state: State, inst: InstrumentState) -> bool:
     return inst.count == "due" and bool(inst.position) and not _keeps_failing(state, ReadHoldings, "")
 
 
-def _keeps_failing(state: State, read: type, instrument: str) -> bool:
-    return state.backoffs.get((read, instrument), Backoff()).failures >= MAX_FAILURES
+def _keeps_failing(state: ExecutorState, read: type, instrument: str) -> bool:
+    return state.backoffs.get((read, instrument), CallBackoff()).failures >= MAX_FAILURES
 
 
-def reported(state: State, inst: InstrumentState) -> Difference | None:
+def reported(state: ExecutorState, inst: TradedInstrument) -> VenueMismatch | None:
     """Return the share-count mismatch that halts an instrument, or None until two reconciliations have confirmed it."""
     about = "position", inst.market.instrument
     return next((x for x in state.lasting if inst.count == "differs" and (x.kind, x.instrument) == about), None)
 
 
-def settle(state: State, inst: InstrumentState) -> None:
+def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     """Cancel entries, stop triggers and stop moves in an instrument that is halted for a suspected split.
 
     Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
@@ -107,7 +114,7 @@ def settle(state: State, inst: InstrumentState) -> None:
             end(state, order, OrderRejected, HALTED)
 
 
-def tasks(state: State, inst: InstrumentState) -> list[Task]:
+def tasks(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait.
 
     A stop is canceled if the shares are gone, so that it could only open a new position.
@@ -115,17 +122,17 @@ def tasks(state: State, inst: InstrumentState) -> list[Task]:
     is_halted = reported(state, inst) is not None
     would_open = is_halted and not (inst.market.has_harmless_stops or covered(inst.position, inst.held))
     cancels = [
-        Task(Rank.CANCEL, placed)
+        VenueCall(Rank.CANCEL, placed)
         for placed in inst.live.values()
         if placed.status == "canceling"
         or would_open
         or (is_halted and (placed.order.is_limit_exit or placed.is_in_auction))
         or (placed.order.role == "entry" and not placed.order.is_wanted)
     ]
-    return [*cancels, Task(Rank.CLARIFY, ReadHoldings(), state.now)] if inst.count == "due" else cancels
+    return [*cancels, VenueCall(Rank.CLARIFY, ReadHoldings(), state.now)] if inst.count == "due" else cancels
 
 
-def difference(inst: InstrumentState) -> Difference:
+def difference(inst: TradedInstrument) -> VenueMismatch:
     """Describe a mismatch between the broker's share count and the book's, with advice on how to resolve it.
 
     Extra shares in a long position only understate equity, so other instruments keep trading. Any other mismatch halts
@@ -139,4 +146,4 @@ def difference(inst: InstrumentState) -> Difference:
         " corporate action"
     )
     is_understated = ZERO < inst.position < inst.held - inst.other
-    return Difference("position", inst.market.instrument, text, WAY_OUT, halts=not is_understated)
+    return VenueMismatch("position", inst.market.instrument, text, WAY_OUT, halts=not is_understated)

@@ -17,7 +17,7 @@ from quorum.ledger.money import UNLIMITED, ZERO, total
 from quorum.ledger.triggers import has_reached
 from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderRequested, OrderRole, ReleaseRequested, Side
 from quorum.schemas.events.placements import DifferenceKind, PlacementStatus
@@ -72,7 +72,7 @@ def covered(position: Decimal, held: Decimal) -> Decimal:
     return max(min(abs(position), held if position > ZERO else -held), ZERO)
 
 
-class Order(Struct, eq=False):
+class RequestedOrder(Struct, eq=False):
     """An order that the book has requested, with its progress.
 
     The executor may need several venue orders to carry it out.
@@ -182,7 +182,7 @@ class Order(Struct, eq=False):
 class Amendment(Struct, frozen=True):
     """A new quantity and trigger price for a stop at the venue, and the book's order that asks for them."""
 
-    order: Order
+    order: RequestedOrder
     quantity: Decimal
     trigger_price: Decimal
 
@@ -191,7 +191,7 @@ class Placed(Struct, eq=False):
     """One order sent to the venue (a placement), with its status and filled quantity."""
 
     placement: Placement
-    order: Order
+    order: RequestedOrder
     partner: str
     status: PlacementStatus = "sent"
     venue_orders: tuple[str, ...] = ()
@@ -200,7 +200,7 @@ class Placed(Struct, eq=False):
     changed_at: int = 0
     booked: Decimal = ZERO
     """Sum of its trades."""
-    stop: Order | None = None
+    stop: RequestedOrder | None = None
     """The stop that is attached to it."""
     is_overtaken: bool = False
     """Whether it is a stop, and the venue has taken another for its order meanwhile. Its loss is then no failure."""
@@ -214,7 +214,7 @@ class Placed(Struct, eq=False):
     """Since when the lists of open orders have lacked it; 0 if the latest has it."""
     found_at: int = 0
     found_turn: int = 0
-    """Time and `State.turn` of the latest lookup."""
+    """Time and `ExecutorState.turn` of the latest lookup."""
     amendment: Amendment | None = None
     """What the venue has been asked for, as long as no cancel has followed."""
     altered: OrderReport | None = None
@@ -279,7 +279,7 @@ class Placed(Struct, eq=False):
         return self.status == "open" and self.reported <= self.booked
 
 
-class Lot(Struct):
+class VenueLot(Struct):
     """The part of a position that one entry has opened and that is still held."""
 
     first_price: Decimal
@@ -294,20 +294,20 @@ class Sighting(Struct, frozen=True):
     turn: int
 
 
-class InstrumentState(Struct):
+class TradedInstrument(Struct):
     """The executor's state for one instrument: its trading rules, position, orders and polling timers."""
 
     market: Market
-    orders: dict[str, Order] = {}
+    orders: dict[str, RequestedOrder] = {}
     """Open orders, in the order of arrival."""
-    ended_stops: dict[str, Order] = {}
+    ended_stops: dict[str, RequestedOrder] = {}
     """The latest stop orders that have ended. An unlogged or attached placement of theirs may still turn up."""
     live: dict[str, Placed] = {}
     past: dict[str, Placed] = {}
     """The latest placements that have ended or are lost."""
     early_cancels: dict[str, str] = {}
     """Reasons of cancels, by the id of an order that is unknown. A lost order may be repeated behind its cancel."""
-    lots: dict[str, Lot] = {}
+    lots: dict[str, VenueLot] = {}
     position: Decimal = ZERO
     cost: Decimal = ZERO
     last_price: Decimal = ZERO
@@ -353,15 +353,15 @@ class InstrumentState(Struct):
     trades_at: int = 0
     traded_at: int = 0
     traded_turn: int = 0
-    """Time and `State.turn` of the latest list of trades."""
+    """Time and `ExecutorState.turn` of the latest list of trades."""
     is_pushed: bool = False
     """Whether the venue has announced a trade since."""
     orders_at: int = 0
     listed_turn: int = -1
-    """`State.turn` of the latest list of open orders."""
+    """`ExecutorState.turn` of the latest list of open orders."""
     inherited: set[str] = set()
     """Ids of the entries that an earlier executor has placed."""
-    bygone: dict[Order, int] = {}
+    bygone: dict[RequestedOrder, int] = {}
     """Stop orders of those entries that have just ended, to the time of their last search; `NEVER` once it runs."""
     unrecorded: dict[str, Placement] = {}
     """Stops that this process has sent without the log, and has not looked up since."""
@@ -373,7 +373,7 @@ class InstrumentState(Struct):
     """Time up to which entries are rejected, because the adapter did not understand an answer."""
     held: Decimal = ZERO
     held_turn: int = 0
-    """The account's holding, and the `State.turn` in which it was read."""
+    """The account's holding, and the `ExecutorState.turn` in which it was read."""
     is_counted: bool = False
     """Whether holdings have shown, since the last doubt, that the account still has the whole position."""
     count: Literal["due", "agrees", "differs"] = "due"
@@ -400,7 +400,7 @@ class InstrumentState(Struct):
     reported_blocker: str = ""
     """The venue's id of the `blocker` for which an alert has been raised."""
 
-    def placed(self, order: Order) -> list[Placed]:
+    def placed(self, order: RequestedOrder) -> list[Placed]:
         """Return the unfinished venue orders that carry out one of the book's orders."""
         return [placed for placed in self.live.values() if placed.order is order]
 
@@ -438,12 +438,12 @@ class InstrumentState(Struct):
             while self.known(stop.unlogged_id(book, series)):
                 stop.unlogged[series] = stop.unlogged.get(series, 0) + 1
 
-    def unsought(self) -> list[Order]:
+    def unsought(self) -> list[RequestedOrder]:
         """Return the stops to search for at the venue, because they may have been placed without being logged."""
         stops = (order for order in (*self.orders.values(), *self.bygone) if order.unsought)
         return [s for s in stops if s.lot in self.lots or s.placements or s.is_ended or not s.request.protects]
 
-    def trigger(self, order: Order) -> None:
+    def trigger(self, order: RequestedOrder) -> None:
         """Mark a stop or a take-profit as triggered, so that it closes its quantity with a market order.
 
         Its retry delay is cleared, and the position is checked at the venue again.
@@ -452,7 +452,7 @@ class InstrumentState(Struct):
         self.doubt()
         self.count_again()
 
-    def watch(self, order: Order, level: Decimal, now: int) -> bool:
+    def watch(self, order: RequestedOrder, level: Decimal, now: int) -> bool:
         """Return whether a fresh quote has reached `level`, which is an order's trigger or limit price.
 
         Quotes outside trading hours do not count, except for a stop at a venue that has no stop orders.
@@ -501,7 +501,7 @@ class InstrumentState(Struct):
         return next(opposed, self.foreign[0] if is_locked else None)
 
     @property
-    def lost_closers(self) -> list[Order]:
+    def lost_closers(self) -> list[RequestedOrder]:
         """The book's orders whose market or immediate-or-cancel exit was sent, but cannot be found at the venue."""
         return [placed.order for placed in self.live.values() if placed.is_lost_close]
 
@@ -568,7 +568,7 @@ class InstrumentState(Struct):
         return not (self.is_stale or self.unbooked) and all(placed.is_steady for placed in self.live.values())
 
 
-class Difference(Struct, frozen=True):
+class VenueMismatch(Struct, frozen=True):
     """Something on which book and venue disagree, and what to do about it."""
 
     kind: DifferenceKind
@@ -578,7 +578,7 @@ class Difference(Struct, frozen=True):
     halts: bool = True
 
 
-class Inventory(Struct, frozen=True):
+class VenueInventory(Struct, frozen=True):
     """Descriptions of the holdings and open orders seen at the venue, divided into the book's and other people's."""
 
     at: int = 0
@@ -588,7 +588,7 @@ class Inventory(Struct, frozen=True):
     others: tuple[str, ...] = ()
 
 
-class Backoff(Struct):
+class CallBackoff(Struct):
     """Failures in a row, and the time until which to wait."""
 
     failures: int = 0
@@ -597,13 +597,13 @@ class Backoff(Struct):
     """Since when every failure has been a rate limit or a busy venue; 0 if the last was not."""
 
 
-class State(Struct):
+class ExecutorState(Struct):
     """The whole state of the executor, which sends one book's orders to one venue."""
 
     book: str
-    account: Account
-    instruments: dict[str, InstrumentState]
-    strays: dict[str, Order] = {}
+    account: AccountSettings
+    instruments: dict[str, TradedInstrument]
+    strays: dict[str, RequestedOrder] = {}
     """Unanswered orders in instruments of this venue that are not allowed."""
     seen: dict[str, int] = {}
     """Ids of the latest orders, to their `seq`."""
@@ -639,8 +639,8 @@ class State(Struct):
     """When an operator last paused the book."""
     killed_at: int = 0
     """When an operator last pulled the kill switch."""
-    pause: Backoff = field(default_factory=Backoff)
-    backoffs: dict[object, Backoff] = {}
+    pause: CallBackoff = field(default_factory=CallBackoff)
+    backoffs: dict[object, CallBackoff] = {}
     throttled_until: int = 0
     """Until when all calls are taken to share a rate limit, because a read or a cancel has met one."""
     queue_until: int = 0
@@ -653,17 +653,17 @@ class State(Struct):
     round: list[Command] = []
     round_at: int = 0
     """Reads that the current reconciliation still needs, and when it began."""
-    inventory: Inventory = Inventory()
+    inventory: VenueInventory = VenueInventory()
     failed_reads: int = 0
     skipped: set[str] = set()
     """Failures of the round's next read, and the instruments that the round has given up on."""
     reconcile_at: int = 0
     reconciled_at: int = 0
-    differences: dict[Difference, int] = {}
+    differences: dict[VenueMismatch, int] = {}
     """To the number of reconciliations in a row that found them."""
 
     @property
-    def lasting(self) -> list[Difference]:
+    def lasting(self) -> list[VenueMismatch]:
         """The mismatches between the book and the venue that the last two or more reconciliations have all found."""
         return [each for each, rounds in self.differences.items() if rounds > 1]
 

@@ -7,7 +7,7 @@ from enum import IntEnum, auto
 from typing import NamedTuple
 
 from quorum.agents.executor.messages import Command, instrument_of
-from quorum.agents.executor.state import Amendment, Order, Placed
+from quorum.agents.executor.state import Amendment, Placed, RequestedOrder
 from quorum.schemas.events.execution import OrderType, TimeInForce
 
 
@@ -23,27 +23,27 @@ class Rank(IntEnum):
     RETRY = auto()
 
 
-class Draft(NamedTuple):
+class PlannedOrder(NamedTuple):
     """The terms of an order that the executor plans to send, before it is logged and gets a client order id."""
 
-    order: Order
+    order: RequestedOrder
     order_type: OrderType
     quantity: Decimal
     limit_price: Decimal | None = None
     trigger_price: Decimal | None = None
     time_in_force: TimeInForce = "gtc"
-    stop: Order | None = None
+    stop: RequestedOrder | None = None
     stop_price: Decimal | None = None
 
 
-class Task(NamedTuple):
+class VenueCall(NamedTuple):
     """A possible next call to the venue: place orders, cancel an order, or query.
 
     At equal priority, the earliest due wins.
     """
 
     rank: Rank
-    what: list[Draft] | Placed | Command
+    what: list[PlannedOrder] | Placed | Command
     due: int = 0
     instead: Amendment | None = None
     """What would make the cancel of a stop unnecessary."""

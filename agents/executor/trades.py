@@ -17,15 +17,15 @@ from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
     OVERLAP_NS,
     POLL_NS,
-    Difference,
-    InstrumentState,
+    ExecutorState,
     Placed,
     Sighting,
-    State,
+    TradedInstrument,
+    VenueMismatch,
     covered,
     sealed,
 )
-from quorum.agents.executor.tasks import Draft
+from quorum.agents.executor.tasks import PlannedOrder
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import COST_STEP, ZERO, plain, quantize, total
 from quorum.ledger.order_states import SIGN
@@ -40,7 +40,7 @@ PUSHED_NS = NS_PER_S // 4
 """Shortest interval between lists of trades that pushes ask for."""
 
 
-def on_push(inst: InstrumentState) -> None:
+def on_push(inst: TradedInstrument) -> None:
     """Poll the venue's trades sooner, because its stream has announced a fill.
 
     The announcement itself is never booked, so a lost or false one costs only time.
@@ -49,7 +49,7 @@ def on_push(inst: InstrumentState) -> None:
         inst.is_pushed, inst.trades_at = True, min(inst.trades_at, inst.traded_at + PUSHED_NS)
 
 
-def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
+def on_trades(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     """Book the venue's new trades that can be matched to an order, and hold the others until their orders are
     identified.
     """
@@ -68,7 +68,7 @@ def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]
         signal(state, placed, "trades_read")
 
 
-def on_incomplete(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
+def on_incomplete(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     """Book what is safe from a trade list that could be read only in part, and have the position checked at the venue.
 
     Trades of unknown orders wait for a complete list. So does an exit larger than the booked position, because its
@@ -86,13 +86,13 @@ def on_incomplete(state: State, inst: InstrumentState, trades: Sequence[TradeRep
             if not inst.may_lack_trades:
                 text = "fills are being booked from a list of trades that is only partly understood"
                 advice = "Check that the position at the venue is the book's, and that all of it has a stop."
-                report(state, Difference("trades", trade.instrument, text, advice, halts=False))
+                report(state, VenueMismatch("trades", trade.instrument, text, advice, halts=False))
             book_trades(state, inst)
             inst.doubt()
             state.reconcile_at = min(state.reconcile_at, state.now)
 
 
-def _sight(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
+def _sight(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     since = inst.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
     for trade in trades:
         name = _event_id(state, inst, "fill", trade.id)
@@ -106,7 +106,7 @@ def _sight(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -
             inst.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
 
 
-def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:
+def on_funding(state: ExecutorState, inst: TradedInstrument, payments: Sequence[FundingReport]) -> None:
     """Book new funding payments, except the part due to positions that the account's owner holds outside the book.
 
     A payment waits until all earlier trades are booked.
@@ -123,7 +123,7 @@ def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingRe
     del inst.shares[: max(sum(at < since for at, _ in inst.shares) - 1, 0)]
 
 
-def book_trades(state: State, inst: InstrumentState) -> None:
+def book_trades(state: ExecutorState, inst: TradedInstrument) -> None:
     """Book pending trades in time order, stopping at the first that cannot be attributed yet.
 
     Then close the venue orders whose trades are all booked.
@@ -146,7 +146,7 @@ def book_trades(state: State, inst: InstrumentState) -> None:
             signal(state, placed, "trades_add_up")
 
 
-def book_missed(state: State, inst: InstrumentState, trade: TradeReport, placed: Placed) -> None:
+def book_missed(state: ExecutorState, inst: TradedInstrument, trade: TradeReport, placed: Placed) -> None:
     """Book a trade that the venue no longer lists, and that an operator has copied from a statement."""
     accept(state, placed.order)
     if trade.quantity >= placed.left:
@@ -154,22 +154,22 @@ def book_missed(state: State, inst: InstrumentState, trade: TradeReport, placed:
     _book(state, inst, fill_id(state, inst, trade.id), trade, placed)
 
 
-def fill_id(state: State, inst: InstrumentState, trade: str) -> str:
+def fill_id(state: ExecutorState, inst: TradedInstrument, trade: str) -> str:
     """Return the id of the event that books the venue's trade with this id."""
     return _event_id(state, inst, "fill", trade)
 
 
-def record_attached(state: State, inst: InstrumentState, entry: Placed, quantity: Decimal) -> None:
+def record_attached(state: ExecutorState, inst: TradedInstrument, entry: Placed, quantity: Decimal) -> None:
     """Log the stop that was sent attached to an entry as a separate venue order, so that its status is tracked.
 
     Nothing is logged if the entry has no attached stop, or if that stop is already known.
     """
     stop, name = entry.stop, entry.placement.stop_id
     if stop and not inst.known(name) and (not stop.is_ended or stop.request.id in inst.ended_stops):
-        start(state, Draft(stop, "stop", quantity, trigger_price=entry.placement.stop_price), name, state.now)
+        start(state, PlannedOrder(stop, "stop", quantity, trigger_price=entry.placement.stop_price), name, state.now)
 
 
-def to_identify(state: State, inst: InstrumentState) -> Iterator[Placed]:
+def to_identify(state: ExecutorState, inst: TradedInstrument) -> Iterator[Placed]:
     """Yield our orders whose status should be queried now, because an unmatched trade might belong to one of them."""
     for seen in inst.unbooked.values():
         if _placement_of(inst, seen.trade) is None:
@@ -178,7 +178,7 @@ def to_identify(state: State, inst: InstrumentState) -> Iterator[Placed]:
                     yield placed
 
 
-def to_attribute(state: State, inst: InstrumentState) -> Iterator[str]:
+def to_attribute(state: ExecutorState, inst: TradedInstrument) -> Iterator[str]:
     """Yield the venue order ids of unmatched trades that might come from our own orders which are
     missing from the log.
     """
@@ -187,7 +187,7 @@ def to_attribute(state: State, inst: InstrumentState) -> Iterator[str]:
             yield seen.trade.venue_order
 
 
-def to_count(state: State, inst: InstrumentState) -> Iterator[Command]:
+def to_count(state: ExecutorState, inst: TradedInstrument) -> Iterator[Command]:
     """Yield the next venue query, for balances or trades, that is needed to attribute a sale made outside Quorum.
 
     The queries show whether the sale took the book's coins, or other coins that had just been deposited.
@@ -199,7 +199,7 @@ def to_count(state: State, inst: InstrumentState) -> Iterator[Command]:
             yield ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
 
 
-def _needs_client_id(state: State, inst: InstrumentState, seen: Sighting) -> bool:
+def _needs_client_id(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
     trade, may_be_forgotten_until = seen.trade, state.started_at + inst.market.in_flight_s * NS_PER_S
     is_unknown = trade.venue_order not in inst.client_ids and _placement_of(inst, trade) is None
     has_stop = any(order.role == "stop" and order.request.side == trade.side for order in inst.orders.values())
@@ -207,33 +207,33 @@ def _needs_client_id(state: State, inst: InstrumentState, seen: Sighting) -> boo
     return is_unknown and (may_be_unlogged or trade.at <= may_be_forgotten_until) and _is_recent(state, inst, seen)
 
 
-def _needs_count(state: State, inst: InstrumentState, seen: Sighting) -> bool:
+def _needs_count(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
     is_unknown = _placement_of(inst, seen.trade) is None and _may_sell_coins(inst, seen.trade)
     return is_unknown and not _has_count(inst) and _is_recent(state, inst, seen)
 
 
-def _may_sell_coins(inst: InstrumentState, trade: TradeReport) -> bool:
+def _may_sell_coins(inst: TradedInstrument, trade: TradeReport) -> bool:
     return inst.market.kind == "spot" and trade.side == "sell" and inst.position > ZERO and trade.quantity > inst.other
 
 
-def _has_count(inst: InstrumentState) -> bool:
+def _has_count(inst: TradedInstrument) -> bool:
     """Return whether holdings were read between two equal lists of trades, which lack none of the book's."""
     is_enclosed = max(seen.turn for seen in inst.unbooked.values()) < inst.held_turn < inst.traded_turn
     return is_enclosed and all(each.status != "sent" and not inst.unlisted(each) for each in inst.live.values())
 
 
-def _is_recent(state: State, inst: InstrumentState, seen: Sighting) -> bool:
+def _is_recent(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
     """Return whether answers about a trade are still worth waiting for. Stops and exits wait, too."""
     return state.now < max(seen.at, inst.attributed_at) + POLL_NS
 
 
-def _is_unattributed(state: State, inst: InstrumentState, seen: Sighting) -> bool:
+def _is_unattributed(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
     is_suspect = any(_may_own(state, each, seen) for each in _suspects(inst, seen))
     is_suspect |= any(order.request.side == seen.trade.side for order in inst.unsought())
     return is_suspect or _needs_client_id(state, inst, seen) or _needs_count(state, inst, seen)
 
 
-def _suspects(inst: InstrumentState, seen: Sighting) -> Iterator[Placed]:
+def _suspects(inst: TradedInstrument, seen: Sighting) -> Iterator[Placed]:
     """Yield the placements that may have an id at the venue which is not known here."""
     lost = [each for each in inst.past.values() if each.status == "lost"]
     for placed in (*inst.live.values(), *(each for each in lost if seen.trade.at - each.changed_at < NS_PER_DAY)):
@@ -243,7 +243,7 @@ def _suspects(inst: InstrumentState, seen: Sighting) -> Iterator[Placed]:
             yield placed
 
 
-def _may_own(state: State, placed: Placed, seen: Sighting) -> bool:
+def _may_own(state: ExecutorState, placed: Placed, seen: Sighting) -> bool:
     if placed.status == "sent" or placed.found_turn < seen.turn:
         return True
     if state.is_read_only or placed.status == "lost":
@@ -251,12 +251,12 @@ def _may_own(state: State, placed: Placed, seen: Sighting) -> bool:
     return placed.found_at < seen.at + IDENTIFY_NS
 
 
-def _placement_of(inst: InstrumentState, trade: TradeReport) -> Placed | None:
+def _placement_of(inst: TradedInstrument, trade: TradeReport) -> Placed | None:
     known = (*inst.live.values(), *reversed(inst.past.values()))
     return next((placed for placed in known if trade.venue_order in placed.venue_orders), None)
 
 
-def _taken(inst: InstrumentState, trade: TradeReport) -> Decimal:
+def _taken(inst: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return the quantity that someone else's trade takes from the book's position. The owner's holding goes first.
 
     Coins also come and go without trades, so on spot only a count proves it. If in doubt, the trade is the owner's.
@@ -273,12 +273,12 @@ def _taken(inst: InstrumentState, trade: TradeReport) -> Decimal:
     return max(min(trade.quantity, inst.position, inst.position + own - inst.held), ZERO)
 
 
-def _change(inst: InstrumentState, trade: TradeReport) -> Decimal:
+def _change(inst: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return by how much a trade and its fee change the account's holding."""
     return SIGN[trade.side] * trade.quantity - (trade.fee if _is_in_coin(inst, trade) else ZERO)
 
 
-def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting) -> None:
+def _book_foreign(state: ExecutorState, inst: TradedInstrument, name: str, seen: Sighting) -> None:
     """Book a trade that no known placement made: as a fill what it has closed, and the rest as the owner's."""
     trade, client_id = seen.trade, inst.client_ids.get(seen.trade.venue_order, "")
     inst.is_contested = True
@@ -288,7 +288,7 @@ def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting
         advice = "The book's equity lacks it. If it has left a position, close that at the venue and cancel its stop."
         if taken == trade.quantity:
             advice = "It has reduced the position. Check at the venue that whatever remains has a stop."
-        report(state, Difference("trades", trade.instrument, f"{text}, as after a restore from a backup", advice))
+        report(state, VenueMismatch("trades", trade.instrument, f"{text}, as after a restore from a backup", advice))
     else:
         taken = _taken(inst, trade)
     rest = _change(inst, trade)
@@ -301,7 +301,7 @@ def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting
         write(state, OtherHoldingChanged, name, trade.instrument, trade.at, quantity=plain(rest), reason="trade")
 
 
-def _book(state: State, inst: InstrumentState, name: str, trade: TradeReport, placed: Placed | None) -> None:
+def _book(state: ExecutorState, inst: TradedInstrument, name: str, trade: TradeReport, placed: Placed | None) -> None:
     is_third = bool(trade.fee) and trade.fee_currency != inst.market.quote and not _is_in_coin(inst, trade)
     rate = (trade.fee_price or ZERO) if is_third else trade.price if _is_in_coin(inst, trade) else 1
     write(
@@ -329,30 +329,30 @@ def _book(state: State, inst: InstrumentState, name: str, trade: TradeReport, pl
     if not rate:
         text = f"trade {trade.id} cost {trade.fee} {trade.fee_currency}, which has no price and was booked as 0"
         advice = f"Have the venue charge fees in {inst.market.quote}."
-        report(state, Difference("fee", trade.instrument, text, advice))
+        report(state, VenueMismatch("fee", trade.instrument, text, advice))
 
 
-def _is_in_coin(inst: InstrumentState, trade: TradeReport) -> bool:
+def _is_in_coin(inst: TradedInstrument, trade: TradeReport) -> bool:
     return bool(trade.fee) and inst.market.kind == "spot" and trade.fee_currency == inst.market.base
 
 
-def _book_coin_fee(state: State, inst: InstrumentState, trade: TradeReport) -> None:
+def _book_coin_fee(state: ExecutorState, inst: TradedInstrument, trade: TradeReport) -> None:
     name = _event_id(state, inst, "fee", trade.id)
     if _is_in_coin(inst, trade) and name not in inst.booked and (placed := _placement_of(inst, trade)):
         change = {"quantity": plain(-trade.fee), "price": plain(trade.price), "reason": "fee"}
         write(state, PositionAdjusted, name, trade.instrument, trade.at, order=placed.order.request.id, **change)
 
 
-def forget_booked(inst: InstrumentState) -> None:
+def forget_booked(inst: TradedInstrument) -> None:
     """Drop the ids of booked trades and payments that are too old for the venue to list again."""
     inst.booked = {name: at for name, at in inst.booked.items() if at > _horizon(inst)}
 
 
-def _horizon(inst: InstrumentState) -> int:
+def _horizon(inst: TradedInstrument) -> int:
     """Return a time well before that from which trades or funding are still read."""
     until = min(inst.trades_until, inst.funding_until) if inst.market.kind == "perpetual" else inst.trades_until
     return until - 24 * OVERLAP_NS  # MetaTrader's old trades seem an hour younger when summer time ends
 
 
-def _event_id(state: State, inst: InstrumentState, kind: str, number: str) -> str:
+def _event_id(state: ExecutorState, inst: TradedInstrument, kind: str, number: str) -> str:
     return f"{state.book}/{inst.market.instrument}/{kind}/{number}"

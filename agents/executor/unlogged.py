@@ -27,14 +27,14 @@ from quorum.agents.executor.state import (
     OVERLAP_NS,
     POLL_NS,
     SEND_WITHIN_NS,
-    Backoff,
-    InstrumentState,
-    Order,
-    State,
+    CallBackoff,
+    ExecutorState,
+    RequestedOrder,
+    TradedInstrument,
     sealed,
     series_of,
 )
-from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.agents.executor.tasks import PlannedOrder, Rank, VenueCall
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import to_tick
 from quorum.ledger.triggers import level_of
@@ -43,18 +43,18 @@ from quorum.schemas.venue import OrderReport, Placement
 # Without the log
 
 
-def is_needed(state: State) -> bool:
+def is_needed(state: ExecutorState) -> bool:
     """Return whether the executor must keep working during an outage of the log, because a position may need a stop."""
     return any(
         _may_lack_stop(inst) if _may_place(inst) else entries.exposed(inst) for inst in state.instruments.values()
     )
 
 
-def _may_place(inst: InstrumentState) -> bool:
+def _may_place(inst: TradedInstrument) -> bool:
     return inst.takes_unlogged_stops or (inst.market.has_fence and inst.market.status == "trading")
 
 
-def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> State:
+def cut_off(copy: ExecutorState, unsent: Sequence[Command], sent: Sequence[Command]) -> ExecutorState:
     """Prepare a copy of the executor's state for placing stops while the log cannot be written.
 
     `unsent` are the venue calls that still wait for the log. `sent` are those made by an earlier copy that crashed.
@@ -70,32 +70,32 @@ def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> 
     return copy
 
 
-def own_series(state: State, inst: InstrumentState, stop: Order) -> str:
+def own_series(state: ExecutorState, inst: TradedInstrument, stop: RequestedOrder) -> str:
     """Return this executor's own prefix for the client ids of stops that it places while the log cannot be written."""
     return stop.series(0 if stop.request.protects and stop.lot not in inst.inherited else state.started_at)
 
 
-def _may_lack_stop(inst: InstrumentState) -> bool:
+def _may_lack_stop(inst: TradedInstrument) -> bool:
     is_moving = any(placed.order.role == "entry" or not placed.is_steady for placed in inst.live.values())
     return is_moving or protection.lacks_stop(inst)
 
 
-def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
+def tasks(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that keep positions protected by stops while the log cannot be written.
 
     Open orders and trades are read just before each change. An entry is canceled if it blocks a stop, or if its fills
     might get no stop during a long outage or a shutdown.
     """
     if inst.takes_unlogged_stops:
-        yield from (Task(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
+        yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
     is_overdue = not inst.takes_unlogged_stops and state.now >= state.cut_off_at + POLL_NS
     if inst.is_listed and (is_overdue or state.is_stopping):
-        yield from (Task(Rank.CANCEL, placed) for placed in entries.exposed(inst))
+        yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.exposed(inst))
     if _may_place(inst) and not inst.unsought() and inst.count != "differs":
         yield from _stops(state, inst)
 
 
-def _stops(state: State, inst: InstrumentState) -> Iterator[Task]:
+def _stops(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
     inst.is_contested |= any(not inst.known(order.id) for order in inst.forgotten or ())
     if inst.is_contested or inst.is_stale or inst.unbooked or inst.actions or inst.releases or not inst.may_close:
         return
@@ -110,13 +110,15 @@ def _stops(state: State, inst: InstrumentState) -> Iterator[Task]:
         if stop.role != "stop" or not _free_next_id(state, inst, stop, series):
             continue
         if inst.takes_unlogged_stops:
-            yield from (Task(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing)
+            yield from (
+                VenueCall(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing
+            )
         for task in protection.rest(state, inst, cover, []):
             if inst.takes_unlogged_stops or (task.rank is Rank.PROTECT and series == stop.series()):
                 yield task._replace(what=_next_look(state, inst) or task.what)
 
 
-def _free_next_id(state: State, inst: InstrumentState, stop: Order, series: str) -> bool:
+def _free_next_id(state: ExecutorState, inst: TradedInstrument, stop: RequestedOrder, series: str) -> bool:
     """Pass over the id of a stop that may be lost, if it may be repeated. Return whether the next id is free."""
     last = inst.live.get(stop.unlogged_id(state.book, series))
     if last and last.may_be_lost and inst.may_repeat_stop and inst.takes_unlogged_stops:
@@ -124,7 +126,7 @@ def _free_next_id(state: State, inst: InstrumentState, stop: Order, series: str)
     return stop.unlogged_id(state.book, series) not in inst.live
 
 
-def _next_look(state: State, inst: InstrumentState) -> Command | None:
+def _next_look(state: ExecutorState, inst: TradedInstrument) -> Command | None:
     """Return the read that may show another executor's order. Trades come last, since it may fill in between."""
     if inst.listed_turn == state.turn:
         return ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
@@ -134,7 +136,7 @@ def _next_look(state: State, inst: InstrumentState) -> Command | None:
 # Finding them
 
 
-def suspect(state: State, sent: Sequence[Command] = ()) -> None:
+def suspect(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
     """Schedule a search of the venue for orders that were sent but never logged.
 
     `sent` has those known to this process.
@@ -150,7 +152,7 @@ def suspect(state: State, sent: Sequence[Command] = ()) -> None:
         inst.orders_at = 0
 
 
-def follow_up(state: State, inst: InstrumentState) -> None:
+def follow_up(state: ExecutorState, inst: TradedInstrument) -> None:
     """Search the venue once more for unlogged copies of a stop order that has ended.
 
     A stop from an earlier executor may appear late, and would then close the next position.
@@ -163,7 +165,7 @@ def follow_up(state: State, inst: InstrumentState) -> None:
             del inst.bygone[stop]
 
 
-def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
+def lookups(state: ExecutorState, inst: TradedInstrument) -> Iterator[Command]:
     """Yield the venue queries that look for stops placed during an outage of the log, by trying each next client id."""
     if not (inst.orders_at or state.cut_off_at) and inst.unsought():  # the list shows how far to search
         yield ReadOrders(inst.market.instrument)
@@ -182,7 +184,7 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
         )
 
 
-def sought_from(state: State, inst: InstrumentState) -> int:
+def sought_from(state: ExecutorState, inst: TradedInstrument) -> int:
     """Return when the search for unlogged stops may start, in ns.
 
     Until then an earlier executor could still place one.
@@ -191,11 +193,11 @@ def sought_from(state: State, inst: InstrumentState) -> int:
     return state.started_at + SEND_WITHIN_NS if may_race and not state.is_read_only else 0
 
 
-def _sought(state: State, inst: InstrumentState) -> dict[str, Order]:
+def _sought(state: ExecutorState, inst: TradedInstrument) -> dict[str, RequestedOrder]:
     return {stop.unlogged_id(state.book, series): stop for stop in inst.unsought() for series in stop.unsought}
 
 
-def _trigger(inst: InstrumentState, stop: Order) -> Decimal:
+def _trigger(inst: TradedInstrument, stop: RequestedOrder) -> Decimal:
     """Return a stop's trigger, or one tick if that can no longer be known."""
     tick, lot = inst.market.tick_size, inst.lots.get(stop.lot)
     earlier = (each.placement.trigger_price for each in inst.past.values() if each.order is stop)
@@ -203,7 +205,7 @@ def _trigger(inst: InstrumentState, stop: Order) -> Decimal:
     return to_tick(level, tick)
 
 
-def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
+def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | None) -> None:
     """Log a stop that was placed during an outage of the log, once a lookup finds it or a higher id proves that it
     existed.
     """
@@ -220,7 +222,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
             order.unsought.remove(series)
         if is_new:
             quantity = listed.quantity if listed and listed.quantity else placement.quantity
-            draft = Draft(order, "stop", quantity, trigger_price=placement.trigger_price)
+            draft = PlannedOrder(order, "stop", quantity, trigger_price=placement.trigger_price)
             log.start(state, draft, placement.id, placement.send_by)
             if state.cut_off_at and not own:  # once another's stop is canceled, nothing may lead the log to it
                 inst.live[placement.id].cancel_at = NEVER
@@ -237,7 +239,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         reports.on_found(state, placement, listed)
 
 
-def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
+def on_open_orders(state: ExecutorState, inst: TradedInstrument, listing: Sequence[OrderReport]) -> None:
     """Process the venue's list of open orders, and log any stops in it that were placed during an outage of the log."""
     for listed in listing:
         if listed.quantity and not inst.known(listed.id) and sealed(state.book, listed.id) == listed.id:
@@ -249,7 +251,7 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
                 on_found(state, lookup.placement, listed)
 
 
-def _record_unexpected(state: State, inst: InstrumentState, listed: OrderReport) -> None:
+def _record_unexpected(state: ExecutorState, inst: TradedInstrument, listed: OrderReport) -> None:
     """Record an attached stop before its entry is seen to be filled, or an unlogged one whose order has ended."""
     for entry in (*inst.live.values(), *inst.past.values()):
         if entry.placement.stop_id == listed.id:
@@ -258,16 +260,18 @@ def _record_unexpected(state: State, inst: InstrumentState, listed: OrderReport)
             inst.doubt()
     for order in () if state.cut_off_at else inst.ended_stops.values():
         if order.is_unlogged(listed.id):
-            draft = Draft(order, "stop", listed.quantity, trigger_price=listed.trigger_price or _trigger(inst, order))
+            draft = PlannedOrder(
+                order, "stop", listed.quantity, trigger_price=listed.trigger_price or _trigger(inst, order)
+            )
             log.start(state, draft, listed.id, order.request.observed_at)
 
 
-def is_catching_up(state: State, inst: InstrumentState) -> bool:
+def is_catching_up(state: ExecutorState, inst: TradedInstrument) -> bool:
     """Return whether orders must stay unchanged while stops from an outage of the log are still being searched for.
 
     Acting earlier could place a stop twice, or cancel one before its fill is booked.
     """
-    backoffs = (state.backoffs.get((Find, name), Backoff()) for name in _sought(state, inst))
+    backoffs = (state.backoffs.get((Find, name), CallBackoff()) for name in _sought(state, inst))
     is_blind = inst.market.has_fence and inst.orders_at <= state.now  # only a recent list stands in for lookups
     return any(is_blind or each.failures < MAX_FAILURES for each in backoffs) or (
         state.now < inst.adopted_at + POLL_NS

@@ -10,10 +10,10 @@ from operator import attrgetter
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import missed
 from quorum.agents.goals.sizer import is_too_small, kept, present_size, size_entries, whole_lots
-from quorum.agents.state.goals import Author, Goal, Reason, SizedLeg, Statement
+from quorum.agents.state.goals import Goal, GoalSource, SizedLeg, StatedReason, StatedTarget
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.ledger.position import sign
 from quorum.schemas.events.targets import Leg, Levels, Target
@@ -91,15 +91,17 @@ def with_levels_of(earlier: Target, target: Target) -> Target:
     return replace(target, legs=tuple(map(completed, target.legs)))
 
 
-def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, author: Author = "strategy") -> None:
+def adopt(
+    desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal, source: GoalSource = "strategy"
+) -> None:
     """Make a strategy's target the position that the instrument's orders work towards, sized on the given equity."""
     target = stated.target
-    side = _side_of(holding, target.legs)
-    if desk.began_at and side != holding.goal.side and author != "operator":
-        missed.report_unreached(desk, holding, "the signal has ended first")
-    reason = Reason(target.reason, stated.stated_at, stated.cause if author == "vote" else stated.vote)
-    goal = Goal(target, stated.cause, stated.unit, side, author=author, timing=stated.timing, reason=reason)
-    old = _begin_goal(desk, holding, goal, equity)
+    side = _side_of(instrument, target.legs)
+    if desk.began_at and side != instrument.goal.side and source != "operator":
+        missed.report_unreached(desk, instrument, "the signal has ended first")
+    reason = StatedReason(target.reason, stated.stated_at, stated.cause if source == "vote" else stated.vote)
+    goal = Goal(target, stated.cause, stated.unit, side, source=source, timing=stated.timing, reason=reason)
+    old = _begin_goal(desk, instrument, goal, equity)
 
     # At most one leg has no price. It says what to hold now.
     resting = []
@@ -107,60 +109,64 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
         if leg.limit or leg.trigger:
             resting.append(leg)
         elif leg.size and stated.unit == "weight":
-            _hold_weight(desk, holding, leg, abs(leg.size) * stated.scale, equity, stated.tolerance_pct)
-            _keep_entering(holding, old.now)
+            _hold_weight(desk, instrument, leg, abs(leg.size) * stated.scale, equity, stated.tolerance_pct)
+            _keep_entering(instrument, old.market_leg)
         elif leg.size:
-            _hold_fraction(desk, holding, leg, old, equity)
+            _hold_fraction(desk, instrument, leg, old, equity)
 
     # The other legs are sized on top of that one.
     if len(resting) == len(target.legs):
-        _go_on_reducing(holding, old)
+        _go_on_reducing(instrument, old)
     if resting:
-        _rest(desk, holding, resting, old)
+        _add_resting_legs(desk, instrument, resting, old)
 
-    if holding.trade and holding.trade.rolled and goal.most:  # to keep the position, its roll must still enter
-        goal.now = goal.now or old.now
-    size_entries(desk, holding, equity)
-    desk.touch(holding)
+    if (
+        instrument.trade and instrument.trade.rolled and goal.max_quantity
+    ):  # to keep the position, its roll must still enter
+        goal.market_leg = goal.market_leg or old.market_leg
+    size_entries(desk, instrument, equity)
+    desk.mark_dirty(instrument)
 
 
-def _begin_goal(desk: Desk, holding: Holding, goal: Goal, equity: Decimal) -> Goal:
+def _begin_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Decimal) -> Goal:
     """Put a goal without legs in place, which keeps the position and the levels of its side. Return the old goal."""
-    old = holding.goal
-    holding.goal = goal
+    old = instrument.goal
+    instrument.goal = goal
     if goal.side == old.side:
         goal.levels = old.levels
         goal.new_levels = old.new_levels
 
-    if trade := holding.trade:
+    if trade := instrument.trade:
         if trade.side != goal.side:
             if old.side == trade.side and not trade.ended_by:
                 trade.left_for = goal.reason
-            if not holding.position.quantity:  # it is between two futures contracts, so nothing is left to close
-                holding.trade = None
+            if not instrument.position.quantity:  # it is between two futures contracts, so nothing is left to close
+                instrument.trade = None
 
         # The size of the position is counted in the unit of the targets, which may have changed.
         if (old.unit, goal.unit) == ("weight", "fraction"):
             trade.size = 1.0
         if goal.full_quantity != old.full_quantity:
-            trade.size = present_size(desk, holding, equity) or trade.size
+            trade.size = present_size(desk, instrument, equity) or trade.size
 
-    goal.most = kept(holding, goal.side).quantity
+    goal.max_quantity = kept(instrument, goal.side).quantity
     goal.timed_side = goal.side
     return old
 
 
-def _go_on_reducing(holding: Holding, old: Goal) -> None:
+def _go_on_reducing(instrument: InstrumentState, old: Goal) -> None:
     """Keep an exit that is still to be done. A target whose legs all wait for a price does not take it back."""
-    goal = holding.goal
-    trade = holding.trade
-    was_reducing = goal.side == old.side and old.now and old.now.quantity == old.most < goal.most
+    goal = instrument.goal
+    trade = instrument.trade
+    was_reducing = (
+        goal.side == old.side and old.market_leg and old.market_leg.quantity == old.max_quantity < goal.max_quantity
+    )
     if was_reducing:
-        goal.most = old.most
-        goal.now = old.now
+        goal.max_quantity = old.max_quantity
+        goal.market_leg = old.market_leg
     elif trade and old.target and not (trade.rolled or trade.ended_by) and _has_left(old.target, trade.side):
         trade.ended_by = "target"
-        goal.most = ZERO
+        goal.max_quantity = ZERO
 
 
 def _has_left(target: Target, side: int) -> bool:
@@ -168,16 +174,16 @@ def _has_left(target: Target, side: int) -> bool:
     return any(leg.size * side <= 0.0 and not (leg.limit or leg.trigger) for leg in target.legs)
 
 
-def _side_of(holding: Holding, legs: tuple[Leg, ...]) -> int:
+def _side_of(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
     """Return the side to be on. Stop entries and exits leave a position as it is, and any other leg names its side."""
     for leg in legs:
         if not (leg.trigger or (leg.limit and not leg.size)):
             return sign(leg.size)
-    side = holding.goal.side
-    return side if holding.goal.most and kept(holding, side).quantity else 0
+    side = instrument.goal.side
+    return side if instrument.goal.max_quantity and kept(instrument, side).quantity else 0
 
 
-def state_levels(goal: Goal, levels: Levels | None) -> None:
+def set_levels(goal: Goal, levels: Levels | None) -> None:
     """Set a new stop or take-profit for the whole wanted position. A level that is left out keeps its value."""
     if levels:
         goal.levels, goal.new_levels = levels.over(goal.levels), levels.over(goal.new_levels)
@@ -186,43 +192,43 @@ def state_levels(goal: Goal, levels: Levels | None) -> None:
 # The leg without a price
 
 
-def _hold_fraction(desk: Desk, holding: Holding, leg: Leg, old: Goal, equity: Decimal) -> None:
+def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old: Goal, equity: Decimal) -> None:
     """Make the goal hold a fraction of a full position now. `old` is the goal that it replaces."""
-    goal = holding.goal
+    goal = instrument.goal
     legs = goal.target.legs if goal.target else ()
     is_comparable = old.side == goal.side and old.full_quantity == goal.full_quantity
 
     # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
     old_legs = old.target.legs if old.target and is_comparable else ()
-    if old_legs and _orders(holding, old_legs) == _orders(holding, legs):
-        goal.now = old.now
-        goal.most = old.most
-        state_levels(goal, _changes(old_legs[legs.index(leg)].levels, leg.levels))
+    if old_legs and _orders(instrument, old_legs) == _orders(instrument, legs):
+        goal.market_leg = old.market_leg
+        goal.max_quantity = old.max_quantity
+        set_levels(goal, _changes(old_legs[legs.index(leg)].levels, leg.levels))
         return
-    state_levels(goal, leg.levels)
+    set_levels(goal, leg.levels)
 
     # A changed size is that share of the present equity, whatever the position was bought for.
     wanted = abs(leg.size)
     least_change = max(SAME, (desk.book.exits.min_resize_pct or 0.0) / 100 - SAME)
-    is_repeated = is_comparable and old.now is not None and abs(old.now.size - wanted) < SAME
-    size, quantity = kept(holding, goal.side)
-    if holding.trade and quantity and not is_repeated and abs(wanted - size) >= least_change:
-        size = present_size(desk, holding, equity)
-        holding.trade.size = size if abs(wanted - size) >= least_change else wanted
+    is_repeated = is_comparable and old.market_leg is not None and abs(old.market_leg.size - wanted) < SAME
+    size, quantity = kept(instrument, goal.side)
+    if instrument.trade and quantity and not is_repeated and abs(wanted - size) >= least_change:
+        size = present_size(desk, instrument, equity)
+        instrument.trade.size = size if abs(wanted - size) >= least_change else wanted
 
-    if old.now and is_repeated and size < wanted + SAME:  # its entry goes on as it was sized
-        goal.now = old.now
+    if old.market_leg and is_repeated and size < wanted + SAME:  # its entry goes on as it was sized
+        goal.market_leg = old.market_leg
     elif quantity and wanted < size + least_change:  # it keeps or reduces the position, which needs no approval
-        goal.most = quantity if wanted > size - least_change else reduced_to(holding, wanted)
-        goal.now = SizedLeg(goal.side, wanted, quantity=goal.most, is_firm=True)
+        goal.max_quantity = quantity if wanted > size - least_change else reduced_to(instrument, wanted)
+        goal.market_leg = SizedLeg(goal.side, wanted, quantity=goal.max_quantity, is_approved=True)
     else:
-        goal.now = SizedLeg(goal.side, wanted)
-    goal.now.levels = leg.levels
+        goal.market_leg = SizedLeg(goal.side, wanted)
+    goal.market_leg.levels = leg.levels
 
 
-def _orders(holding: Holding, legs: tuple[Leg, ...]) -> list[object]:
+def _orders(instrument: InstrumentState, legs: tuple[Leg, ...]) -> list[object]:
     """Return legs without their levels. Prices are rounded, as a split has rounded those of the goal."""
-    tick = holding.instrument.tick_size
+    tick = instrument.spec.tick_size
     return [
         (x.size, x.reduces, *(price and to_tick(exact(price), tick) for price in (x.limit, x.trigger))) for x in legs
     ]
@@ -235,169 +241,171 @@ def _changes(before: Levels | None, levels: Levels | None) -> Levels | None:
     return Levels(**{name: value for name, value in asdict(levels).items() if value != getattr(before, name)})
 
 
-def _hold_weight(desk: Desk, holding: Holding, leg: Leg, weight: float, equity: Decimal, tolerance_pct: float) -> None:
+def _hold_weight(
+    desk: Desk, instrument: InstrumentState, leg: Leg, weight: float, equity: Decimal, tolerance_pct: float
+) -> None:
     """Make the goal hold a share of equity now. A position within `tolerance_pct` of equity from that is left alone."""
-    goal = holding.goal
-    goal.now = SizedLeg(goal.side, weight, levels=leg.levels)
-    state_levels(goal, leg.levels)
-    held = goal.most
+    goal = instrument.goal
+    goal.market_leg = SizedLeg(goal.side, weight, levels=leg.levels)
+    set_levels(goal, leg.levels)
+    held = goal.max_quantity
     if not held:
         return
 
-    price = exact(holding.market.price)
-    unit = desk.unit(holding, price)
-    wanted = whole_lots(holding, exact(weight) * equity / unit) if unit > ZERO else held
-    gap = whole_lots(holding, abs(wanted - held))
-    is_near_enough = gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(holding, gap, price)
+    price = exact(instrument.market.price)
+    unit = desk.unit(instrument, price)
+    wanted = whole_lots(instrument, exact(weight) * equity / unit) if unit > ZERO else held
+    gap = whole_lots(instrument, abs(wanted - held))
+    is_near_enough = gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(instrument, gap, price)
 
     # An increase is left to the sizer and to risk. The other two cases need no approval.
     if wanted and is_near_enough:
-        goal.most = max(held, wanted)
-        goal.now.quantity = held
-        goal.now.is_firm = True
+        goal.max_quantity = max(held, wanted)
+        goal.market_leg.quantity = held
+        goal.market_leg.is_approved = True
     elif wanted < held:
-        goal.most = held - gap if wanted else ZERO
-        goal.now.quantity = goal.most
-        goal.now.is_firm = True
+        goal.max_quantity = held - gap if wanted else ZERO
+        goal.market_leg.quantity = goal.max_quantity
+        goal.market_leg.is_approved = True
 
 
-def _keep_entering(holding: Holding, before: SizedLeg | None) -> None:
+def _keep_entering(instrument: InstrumentState, before: SizedLeg | None) -> None:
     """Let a weight that is stated again keep its working entry. A higher price alone must not cancel that."""
-    leg = holding.goal.now
-    is_repeated = leg and before and not leg.is_firm and (leg.key, leg.levels) == (before.key, before.levels)
-    if is_repeated and any(x.terms.role == "entry" and not x.is_canceling for x in holding.orders.working.values()):
-        holding.goal.now = before
+    leg = instrument.goal.market_leg
+    is_repeated = leg and before and not leg.is_approved and (leg.key, leg.levels) == (before.key, before.levels)
+    if is_repeated and any(x.terms.role == "entry" and not x.is_canceling for x in instrument.orders.working.values()):
+        instrument.goal.market_leg = before
 
 
-def rescale(holding: Holding, stated: Statement, scale: float) -> None:
+def rescale(instrument: InstrumentState, stated: StatedTarget, scale: float) -> None:
     """Apply a new scale factor to a target weight, unless the size of its entry is already approved."""
-    goal, stated.scale = holding.goal, scale
-    if goal.unit == "weight" and goal.now and not goal.now.is_firm and stated.target.legs:
-        goal.now.size = abs(stated.target.legs[0].size) * scale
+    goal, stated.scale = instrument.goal, scale
+    if goal.unit == "weight" and goal.market_leg and not goal.market_leg.is_approved and stated.target.legs:
+        goal.market_leg.size = abs(stated.target.legs[0].size) * scale
 
 
-def size_late_reduction(desk: Desk, holding: Holding) -> None:
+def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
     """Recompute how much to sell to reach a target weight, if prices have moved before the whole exit could be sent."""
-    goal = holding.goal
-    held = holding.held(goal.side)
-    if goal.now is None or held <= goal.most or goal.sized_at == desk.priced_seq:
+    goal = instrument.goal
+    held = instrument.held(goal.side)
+    if goal.market_leg is None or held <= goal.max_quantity or goal.sized_at == desk.priced_seq:
         return
 
     # An exit that is already under way keeps its size.
-    exits = (x.open for x in holding.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
+    exits = (x.open for x in instrument.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
     sent = sum(exits, ZERO)
-    if sent and held - goal.most - sent < holding.instrument.lot_size:
+    if sent and held - goal.max_quantity - sent < instrument.spec.lot_size:
         return
-    unit = desk.unit(holding, exact(holding.market.price))
+    unit = desk.unit(instrument, exact(instrument.market.price))
     if unit <= ZERO:
         return
 
-    wanted = whole_lots(holding, exact(goal.now.size) * max(desk.equity(), ZERO) / unit)
-    to_sell = whole_lots(holding, max(held - wanted, ZERO))
-    goal.most = wanted and held - to_sell
-    goal.now.quantity = goal.most
-    goal.now.is_firm = True
+    wanted = whole_lots(instrument, exact(goal.market_leg.size) * max(desk.equity(), ZERO) / unit)
+    to_sell = whole_lots(instrument, max(held - wanted, ZERO))
+    goal.max_quantity = wanted and held - to_sell
+    goal.market_leg.quantity = goal.max_quantity
+    goal.market_leg.is_approved = True
 
 
-def reduced_to(holding: Holding, size: float) -> Decimal:
+def reduced_to(instrument: InstrumentState, size: float) -> Decimal:
     """Return the quantity to keep when a position is reduced to `size`, which is in the unit of the strategy's target.
 
     Neither the part that is closed nor the part that is kept may be below the venue's minimum order size. If that
     leaves nothing to close, the whole quantity is kept.
     """
-    held_size, held = kept(holding, holding.goal.side)
+    held_size, held = kept(instrument, instrument.goal.side)
     if not size:
         return ZERO
     if size >= held_size:
         return held
 
     # What is kept must still be worth the venue's minimum at its stop, or that stop could not be placed.
-    instrument = holding.instrument
-    price = abs(exact(holding.market.price))
-    stop = holding.trade.stop if holding.trade else None
-    least_kept = max(instrument.lot_size, instrument.min_notional / instrument.multiplier / min(price, stop or price))
+    spec = instrument.spec
+    price = abs(exact(instrument.market.price))
+    stop = instrument.trade.stop if instrument.trade else None
+    least_kept = max(spec.lot_size, spec.min_notional / spec.multiplier / min(price, stop or price))
 
-    closed = to_step(held * exact(1.0 - size / held_size), instrument.lot_size)
-    closed = min(closed, whole_lots(holding, held - least_kept))
-    return held if is_too_small(holding, closed, price) else held - closed
+    closed = to_step(held * exact(1.0 - size / held_size), spec.lot_size)
+    closed = min(closed, whole_lots(instrument, held - least_kept))
+    return held if is_too_small(instrument, closed, price) else held - closed
 
 
 # The legs that wait for a price
 
 
-def _rest(desk: Desk, holding: Holding, legs: list[Leg], old: Goal) -> None:
+def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], old: Goal) -> None:
     """Add a target's legs that wait for a price to the goal, as entries and as scale-outs."""
-    goal = holding.goal
-    held_size, held = kept(holding, goal.side)
-    size_now = goal.now.size if goal.now else 0.0
-    is_reducing = goal.now is not None and goal.most < held
+    goal = instrument.goal
+    held_size, held = kept(instrument, goal.side)
+    size_now = goal.market_leg.size if goal.market_leg else 0.0
+    is_reducing = goal.market_leg is not None and goal.max_quantity < held
     base_size = size_now if is_reducing else max(held_size, size_now)  # once the leg at the market has traded
 
     for leg in legs:
-        sized = _on_ticks(desk, holding, leg)
+        sized = _on_ticks(desk, instrument, leg)
         is_own_side = sized.side == goal.side
 
         # A leg's levels begin with its fill. They apply at once if the position is already there, or is to be closed.
-        is_held = abs(sized.size - held_size) < SAME or _is_filling(holding, sized)
+        is_held = abs(sized.size - held_size) < SAME or _is_filling(instrument, sized)
         if is_own_side and (is_held or not sized.size):
-            state_levels(goal, leg.levels)
+            set_levels(goal, leg.levels)
 
         if leg.reduces or not leg.size:
             if is_own_side:
-                goal.trims.append(sized)
+                goal.scale_outs.append(sized)
         elif not is_own_side or sized.size > base_size + SAME:
-            goal.adds.append(sized)
+            goal.resting_entries.append(sized)
         elif sized.size > size_now:
-            goal.reached.append(sized)
-    goal.adds.sort(key=_SIZE)
-    goal.trims.sort(key=_SIZE, reverse=True)
+            goal.filled_entries.append(sized)
+    goal.resting_entries.sort(key=_SIZE)
+    goal.scale_outs.sort(key=_SIZE, reverse=True)
 
     # The first entry of a new position opens with all levels that were stated so far.
     _inherit_levels(goal, old)
-    if goal.adds and goal.side and not (held or goal.now):
-        state_levels(goal, goal.adds[0].levels)
-        goal.adds[0].levels = goal.levels
-    _keep_approved(holding, old)
-    size_trims(holding)
+    if goal.resting_entries and goal.side and not (held or goal.market_leg):
+        set_levels(goal, goal.resting_entries[0].levels)
+        goal.resting_entries[0].levels = goal.levels
+    _keep_approved(instrument, old)
+    size_scale_outs(instrument)
 
 
-def _on_ticks(desk: Desk, holding: Holding, leg: Leg) -> SizedLeg:
+def _on_ticks(desk: Desk, instrument: InstrumentState, leg: Leg) -> SizedLeg:
     """Return a resting leg with its side, and with its prices rounded to ticks away from the market."""
-    tick = holding.instrument.at(desk.now).tick_size
-    side = sign(leg.size) or holding.goal.side
+    tick = instrument.spec.at(desk.now).tick_size
+    side = sign(leg.size) or instrument.goal.side
     direction = -side if leg.reduces or not leg.size else side
     limit = level_on_tick(exact(leg.limit), tick, -direction) if leg.limit else None
     trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None
     return SizedLeg(side, abs(leg.size), limit, trigger, leg.levels)
 
 
-def _is_filling(holding: Holding, leg: SizedLeg) -> bool:
+def _is_filling(instrument: InstrumentState, leg: SizedLeg) -> bool:
     """Return whether a working entry with this leg's side and prices has begun to fill."""
-    orders = holding.orders.working.values()
+    orders = instrument.orders.working.values()
     return any(order.has_filled and order.terms.is_entry(leg.side, leg.limit, leg.trigger) for order in orders)
 
 
 def _inherit_levels(goal: Goal, old: Goal) -> None:
     """Let a stop entry that opens a position keep the levels that it leaves out when it is moved."""
     for side in 1, -1:
-        new = next((leg for leg in goal.adds if leg.side == side), None)
-        before = next((leg for leg in old.adds if leg.side == side), None)
+        new = next((leg for leg in goal.resting_entries if leg.side == side), None)
+        before = next((leg for leg in old.resting_entries if leg.side == side), None)
         if new and before and side not in (goal.side, old.side):
             new.levels = new.levels.over(before.levels) if new.levels else before.levels
 
 
-def _keep_approved(holding: Holding, old: Goal) -> None:
+def _keep_approved(instrument: InstrumentState, old: Goal) -> None:
     """Let an entry that is stated again keep its quantity, so that its order keeps its place in the queue."""
-    approved = {leg.key: leg for leg in old.adds if leg.is_firm}
-    for leg in holding.goal.adds:
+    approved = {leg.key: leg for leg in old.resting_entries if leg.is_approved}
+    for leg in instrument.goal.resting_entries:
         before = approved.get(leg.key)
-        if before and before.levels == leg.levels and old.full_quantity == holding.goal.full_quantity:
-            leg.quantity, leg.is_firm, leg.price = before.quantity, True, before.price
+        if before and before.levels == leg.levels and old.full_quantity == instrument.goal.full_quantity:
+            leg.quantity, leg.is_approved, leg.price = before.quantity, True, before.price
             leg.stop, leg.take_profit = before.stop, before.take_profit
             leg.vote_factor = before.vote_factor
 
 
-def size_trims(holding: Holding) -> None:
+def size_scale_outs(instrument: InstrumentState) -> None:
     """Compute how much of the position is to remain after each of its partial limit exits."""
-    for leg in holding.goal.trims:
-        leg.quantity = reduced_to(holding, leg.size)
+    for leg in instrument.goal.scale_outs:
+        leg.quantity = reduced_to(instrument, leg.size)

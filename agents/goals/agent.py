@@ -7,19 +7,20 @@ Emits:     `PositionWanted`.
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import adoption, authors, exits, manual, progress, restating, rolls
-from quorum.agents.goals.authors import follow_schedule as on_auction
-from quorum.agents.goals.authors import record_targets as on_targets
-from quorum.agents.goals.authors import record_weights as on_weights
-from quorum.agents.goals.authors import voted_weights
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.goals import adoption, conversions, exits, manual, progress, rolls, sources
 from quorum.agents.goals.following import note_price as on_market_data
 from quorum.agents.goals.levels import is_tighter, keep_stop, move_stop, wanted_stop
 from quorum.agents.goals.progress import follow_adjustment as on_adjustment
 from quorum.agents.goals.progress import follow_fill as on_fill
 from quorum.agents.goals.sizer import needs_sizing, size_entries
+from quorum.agents.goals.sources import follow_schedule as on_auction
+from quorum.agents.goals.sources import record_targets as on_targets
+from quorum.agents.goals.sources import record_weights as on_weights
+from quorum.agents.goals.sources import voted_weights
 from quorum.agents.state.consensus import voting_setup
 from quorum.agents.state.orders import Order
+from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.order_states import TOO_SMALL_ALONE
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_MIN, Event
@@ -54,7 +55,7 @@ __all__ = [
 
 def accepts(desk: Desk, event: TargetsStated) -> bool:
     """Return whether a strategy's targets are valid and up to date. If they are not, alert that they are ignored."""
-    problem = authors.objection(desk, event)
+    problem = sources.objection(desk, event)
     if problem and event.targets:
         desk.refuse(f"the targets {event.id} were ignored: {problem}")
     return not problem
@@ -64,88 +65,94 @@ def on_event(desk: Desk, event: Event) -> None:
     """Take the result of a vote, a model's loss of its vote, or a corporate action. A failed vote causes no trade."""
     match event:
         case ConsensusReached():
-            authors.record_vote(desk, event)
+            sources.record_vote(desk, event)
         case ConsensusFailed() if desk.now >= desk.received.votes_end_at:
-            authors.expire_weights(desk)
+            sources.expire_weights(desk)
         case ModelStageChanged():
-            authors.void_votes(desk, event)
+            sources.void_votes(desk, event)
         case CorporateActionApplied():
-            holding = desk.holdings[event.key]
+            instrument = desk.instruments[event.key]
             if event.action == "split":
-                restating.split_goal(desk, holding, event)
+                conversions.split_goal(desk, instrument, event)
             if event.held and not event.quantity:
-                progress.follow_cash_out(desk, holding, sign(event.held))
+                progress.follow_cash_out(desk, instrument, sign(event.held))
 
 
-def on_order_end(desk: Desk, holding: Holding, order: Order, reason: str) -> None:
+def on_order_end(desk: Desk, instrument: InstrumentState, order: Order, reason: str) -> None:
     """Decide what becomes of the unfilled rest of an order that has ended. `reason` is the executor's, for a cancel."""
     if order.terms.role == "entry":
-        progress.follow_end(desk, holding, order, reason)
+        progress.follow_end(desk, instrument, order, reason)
     elif order.protects and reason == TOO_SMALL_ALONE:
         # It has triggered, but its part of the position is below the venue's minimum. An exit closes all of it.
-        progress.give_up(desk, holding, -order.terms.side, "stop" if order.terms.role == "stop" else "take-profit")
+        progress.give_up(desk, instrument, -order.terms.side, "stop" if order.terms.role == "stop" else "take-profit")
 
 
-def on_restrictions(desk: Desk, holding: Holding) -> None:
+def on_restrictions(desk: Desk, instrument: InstrumentState) -> None:
     """Stop wanting a position that the instrument will never allow again. A passing restriction keeps the goal."""
-    is_short = holding.trade is not None and holding.trade.side < 0
-    if is_short and not holding.instrument.shortable:  # it was opened under earlier settings
-        progress.give_up(desk, holding, -1, "long only")
-    if holding.constraints and holding.is_gone:
-        progress.give_up_all(desk, holding, "gone")
+    is_short = instrument.trade is not None and instrument.trade.side < 0
+    if is_short and not instrument.spec.shortable:  # it was opened under earlier settings
+        progress.give_up(desk, instrument, -1, "long only")
+    if instrument.restrictions and instrument.is_gone:
+        progress.give_up_all(desk, instrument, "gone")
 
 
-def on_decision(desk: Desk, holding: Holding, *, is_up_to_date: bool) -> None:
+def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool) -> None:
     """Update an instrument's goal for the current time, price and vote.
 
     `is_up_to_date` is False while the book waits for a backlog, a bar or an answer. The exit rules then wait too.
     """
-    progress.pass_time(desk, holding)
-    if holding.trade and holding.trade.rolled:
-        rolls.end_if_over(desk, holding, holding.trade)
+    target = instrument.goal.target
+    if instrument.goal.lapses_at < NEVER or (target and target.until):
+        progress.follow_deadlines(desk, instrument)
+    if instrument.trade and instrument.trade.rolled:
+        rolls.end_if_over(desk, instrument, instrument.trade)
 
     # Control passes from an operator to the vote or the strategy, and between those two.
-    if holding.goal.author == "operator":
-        manual.end_if_done(desk, holding)
+    if instrument.goal.source == "operator":
+        manual.end_if_done(desk, instrument)
     if desk.has_voters:
-        authors.follow_vote(desk, holding)
+        sources.follow_vote(desk, instrument)
 
     if desk.exits and is_up_to_date:
-        exits.follow(desk, holding)
-    if holding.goal.unit == "weight":
-        adoption.size_late_reduction(desk, holding)
+        exits.follow(desk, instrument)
+    if instrument.goal.unit == "weight":
+        adoption.size_late_reduction(desk, instrument)
 
 
-def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """Adapt an instrument's goal to new settings. An open position keeps its stop and its take-profit."""
-    progress.size_again(holding)
-    restating.round_legs(desk, holding)
-    if holding is holding.lead:
-        _adapt_vote(desk, holding, old)
+    progress.size_again(instrument)
+    conversions.round_legs(desk, instrument)
+    if instrument is instrument.lead:
+        _adapt_vote(desk, instrument, old)
 
     # A goal ends with the setting that allowed its source.
-    source = holding.goal.author
+    source = instrument.goal.source
     ends_manual_trades = old.risk.manual_trades and not desk.book.risk.manual_trades
     if (source == "operator" and ends_manual_trades) or (source == "vote" and not desk.has_voters):
-        authors.return_to_strategy(desk, holding)
+        sources.return_to_strategy(desk, instrument)
 
-    trade = holding.trade
+    trade = instrument.trade
     if trade is None:
         return
-    if trade.managed:
-        trade.managed.memories = {name: each for name, each in trade.managed.memories.items() if name in desk.exits}
-    if _levels_of(old) != _levels_of(desk.book) or (desk.exits and not trade.managed):
-        text = f"{holding.name}: the new exits apply to the next position; the open one keeps its stop and take-profit"
-        desk.alert("warning", text, holding.name)
+    if trade.exit_state:
+        trade.exit_state.memories = {
+            name: each for name, each in trade.exit_state.memories.items() if name in desk.exits
+        }
+    if _levels_of(old) != _levels_of(desk.book) or (desk.exits and not trade.exit_state):
+        text = (
+            f"{instrument.name}: the new exits apply to the next position; the open one keeps its stop and take-profit"
+        )
+        desk.alert("warning", text, instrument.name)
 
 
-def _adapt_vote(desk: Desk, holding: Holding, old: Book) -> None:
+def _adapt_vote(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """Drop the last vote if the voters have changed. Otherwise give it the new lifetime, unless it has expired."""
-    signal = holding.signal
+    signal = instrument.signal
     if voting_setup(old) != voting_setup(desk.book):
         signal.vote = None
     elif signal.vote:
-        ends_at = holding.clock.after(signal.vote.observed_at, desk.book.strategy.bias_ttl_min * NS_PER_MIN)
+        ends_at = instrument.clock.after(signal.vote.observed_at, desk.book.strategy.bias_ttl_min * NS_PER_MIN)
         signal.vote_ends_at = ends_at if desk.now < signal.vote_ends_at else 0
 
 

@@ -7,12 +7,13 @@ its stops, and a newer target replaces it.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals.adoption import with_levels_of
-from quorum.agents.state.goals import Statement, Timing
+from quorum.agents.state.goals import AuctionTiming, StatedTarget
 from quorum.market.bars import grace_ns
 from quorum.market.periods import always_open
 from quorum.schemas.base import NS_PER_MIN
@@ -25,13 +26,15 @@ LEAD_NS = 15 * NS_PER_MIN
 
 def are_involved(desk: Desk, target: Target) -> bool:
     """Return whether a target may be meant for an auction, or may replace one that is."""
-    return bool(desk.scheduled) or desk.book.execution.at in ("open", "close") or any(leg.at for leg in target.legs)
+    if desk.scheduled or desk.book.execution.at in ("open", "close"):
+        return True
+    return any(map(attrgetter("at"), target.legs))
 
 
-def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | None:
+def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> StatedTarget | None:
     """Queue the legs of a target that are to trade at the open or the close. Return the part to trade now, if any."""
     # The new target replaces those that wait. It keeps their stop and take-profit, unless it states its own.
-    for replaced in desk.scheduled.pop(holding.lead.name, ()):
+    for replaced in desk.scheduled.pop(instrument.lead.name, ()):
         stated.target = with_levels_of(replaced.target, stated.target)
 
     # The book's own auction applies to a plain target that names none.
@@ -39,27 +42,27 @@ def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | Non
     usual = desk.book.execution.at
     if usual in ("open", "close") and len(legs) == 1 and not legs[0].waits:
         legs = (replace(legs[0], at=usual),)
-    timed = [(_next(desk, holding, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
+    timed = [(_next(desk, instrument, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
     if not timed:
         return stated
 
     timed.sort(key=lambda each: each[0].at)
     later = [replace(stated, target=replace(stated.target, legs=(leg,)), timing=timing) for timing, leg in timed]
-    before = holding.signal.stated
+    before = instrument.signal.stated
     if len(legs) == 1 and before and _changes_only_levels(before, stated):  # a nearer stop must not wait
         return replace(later[0], timing=before.timing)
-    _set(desk, holding, later)
-    desk.touch(holding)
+    _set(desk, instrument, later)
+    desk.mark_dirty(instrument)
     if before:
         before.is_superseded = _wants_less(later[0], before)
 
     # Even an empty rest is followed if the old goal has resting orders, since that cancels them.
     rest = tuple(leg for leg in legs if not leg.at)
-    has_resting_legs = holding.goal.adds or holding.goal.trims
+    has_resting_legs = instrument.goal.resting_entries or instrument.goal.scale_outs
     return replace(stated, target=replace(stated.target, legs=rest)) if rest or has_resting_legs else None
 
 
-def _wants_less(scheduled: Statement, before: Statement) -> bool:
+def _wants_less(scheduled: StatedTarget, before: StatedTarget) -> bool:
     """Return whether a target that waits for its auction wants less than an earlier one did on its side."""
     if scheduled.target.full_quantity != before.target.full_quantity:
         return True  # their sizes cannot be compared, and waiting is safe
@@ -67,68 +70,72 @@ def _wants_less(scheduled: Statement, before: Statement) -> bool:
     return before.side * size_of(scheduled) * scheduled.scale < largest * before.scale
 
 
-def schedule_again(desk: Desk, holding: Holding) -> None:
+def schedule_again(desk: Desk, instrument: InstrumentState) -> None:
     """Let an entry that a halt has kept from its auction wait for the next one, if the book trades only at those."""
-    goal = holding.goal
-    stated = holding.signal.stated
+    goal = instrument.goal
+    stated = instrument.signal.stated
     auction = desk.book.execution.at
-    if auction not in ("open", "close") or goal.author != "strategy" or holding.lead.name in desk.scheduled:
+    if auction not in ("open", "close") or goal.source != "strategy" or instrument.lead.name in desk.scheduled:
         return
     has_missed = goal.timing is not None and goal.timing.at < desk.now
-    is_missing = goal.now is not None and goal.now.quantity > holding.reach(goal.side)
+    is_missing = goal.market_leg is not None and goal.market_leg.quantity > instrument.held_or_ordered(goal.side)
     if stated and stated.target.legs and has_missed and is_missing:
-        _set(desk, holding, [replace(stated, timing=_next(desk, holding, auction), is_superseded=False)])
+        _set(desk, instrument, [replace(stated, timing=_next(desk, instrument, auction), is_superseded=False)])
         stated.is_superseded = True
 
 
-def is_superseded(holding: Holding) -> bool:
+def is_superseded(instrument: InstrumentState) -> bool:
     """Return whether the present goal only keeps its position until a target that waits for its auction takes over.
 
     If a halt has closed that position or held it back, it is not entered meanwhile.
     """
-    stated = holding.signal.stated
-    is_rolling = holding.trade is not None and holding.trade.rolled is not None
-    return stated is not None and stated.is_superseded and holding.goal.author == "strategy" and not is_rolling
+    stated = instrument.signal.stated
+    is_rolling = instrument.trade is not None and instrument.trade.rolled is not None
+    return stated is not None and stated.is_superseded and instrument.goal.source == "strategy" and not is_rolling
 
 
-def _changes_only_levels(before: Statement, stated: Statement) -> bool:
+def _changes_only_levels(before: StatedTarget, stated: StatedTarget) -> bool:
     is_same = [(leg.size, leg.waits) for leg in before.target.legs] == [(size_of(stated), False)]
     is_same &= before.target.full_quantity == stated.target.full_quantity
-    return is_same and not before.is_spent and stated.unit == before.unit == "fraction"
+    return is_same and not before.is_locked_out and stated.unit == before.unit == "fraction"
 
 
-def _next(desk: Desk, holding: Holding, auction: Auction) -> Timing:
+def _next(desk: Desk, instrument: InstrumentState, auction: Auction) -> AuctionTiming:
     """Return the next auction of a kind. Where a day opens as the last one closes, a late bar still gets that open."""
-    calendar = holding.calendar or always_open()
+    calendar = instrument.calendar or always_open()
     if auction == "close":
-        return Timing(auction, calendar.next_close(desk.now + LAST_CALL_NS - 1) - LAST_CALL_NS)
-    return Timing(auction, calendar.day_opens.item(calendar.day_opens.searchsorted(desk.now - grace_ns(desk.bar_s))))
+        return AuctionTiming(auction, calendar.next_close(desk.now + LAST_CALL_NS - 1) - LAST_CALL_NS)
+    return AuctionTiming(
+        auction, calendar.day_opens.item(calendar.day_opens.searchsorted(desk.now - grace_ns(desk.bar_s)))
+    )
 
 
-def take_due(desk: Desk, holding: Holding) -> Statement | None:
+def take_due(desk: Desk, instrument: InstrumentState) -> StatedTarget | None:
     """Pop the next target that waits for the open or the close, if it is due. Otherwise set a timer and return None."""
-    if not (scheduled := desk.scheduled.get(holding.lead.name)):
+    if not (scheduled := desk.scheduled.get(instrument.lead.name)):
         return None
     first, *later = scheduled
     if first.timing and desk.now < (due := first.timing.at - LEAD_NS):
-        desk.wake(due, holding)
+        desk.set_timer(due, instrument)
         return None
-    _set(desk, holding, later)
+    _set(desk, instrument, later)
     return first
 
 
-def drop_side(desk: Desk, holding: Holding, side: int) -> None:
+def drop_side(desk: Desk, instrument: InstrumentState, side: int) -> None:
     """Drop the long or the short targets that wait for an auction, so that they cannot reopen a position that has
     ended.
     """
-    _set(desk, holding, (each for each in desk.scheduled.get(holding.lead.name, ()) if size_of(each) * side <= 0.0))
+    _set(
+        desk, instrument, (each for each in desk.scheduled.get(instrument.lead.name, ()) if size_of(each) * side <= 0.0)
+    )
 
 
-def withdraw_entries(desk: Desk, holding: Holding) -> None:
+def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Restrict the targets that wait for an auction to reducing the position. If there is no position, drop them."""
-    if scheduled := desk.scheduled.get(holding.lead.name):
-        may_hold = holding.trading.reach(1) or holding.trading.reach(-1)
-        _set(desk, holding, (replace(each, only_reduces=True) for each in scheduled if may_hold))
+    if scheduled := desk.scheduled.get(instrument.lead.name):
+        may_hold = instrument.trading.held_or_ordered(1) or instrument.trading.held_or_ordered(-1)
+        _set(desk, instrument, (replace(each, only_reduces=True) for each in scheduled if may_hold))
 
 
 def forget(desk: Desk, name: str) -> None:
@@ -136,41 +143,41 @@ def forget(desk: Desk, name: str) -> None:
     desk.scheduled.pop(name, None)
 
 
-def size_of(scheduled: Statement) -> float:
+def size_of(scheduled: StatedTarget) -> float:
     """Return the position that a target which waits for an auction asks for, negative if short."""
     return scheduled.target.legs[0].size
 
 
-def _set(desk: Desk, holding: Holding, scheduled: Iterable[Statement]) -> None:
-    desk.scheduled[holding.lead.name] = left = list(scheduled)
+def _set(desk: Desk, instrument: InstrumentState, scheduled: Iterable[StatedTarget]) -> None:
+    desk.scheduled[instrument.lead.name] = left = list(scheduled)
     if not left:
-        del desk.scheduled[holding.lead.name]
+        del desk.scheduled[instrument.lead.name]
 
 
-def _is_forced(desk: Desk, holding: Holding) -> bool:
+def _is_forced(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a position must be closed now, and cannot wait for an auction."""
-    return bool((holding.trade and holding.trade.ended_by) or desk.constrained(holding, "close"))
+    return bool((instrument.trade and instrument.trade.ended_by) or desk.restriction_on(instrument, "close"))
 
 
-def point_out_missed_close(desk: Desk, holding: Holding, order: OrderRequested) -> None:
+def point_out_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRequested) -> None:
     """Warn that an order has missed the closing auction, and will trade at the next open."""
-    timing, calendar = holding.goal.timing, holding.calendar
-    if not (timing and timing.auction == "close" and calendar) or _is_forced(desk, holding):
+    timing, calendar = instrument.goal.timing, instrument.calendar
+    if not (timing and timing.auction == "close" and calendar) or _is_forced(desk, instrument):
         return
     if order.place_from == calendar.next_open(timing.at):
-        text = f"{holding.name}: an {order.role} has missed the close, and trades at the next open"
-        desk.alert("warning", text, holding.name)
+        text = f"{instrument.name}: an {order.role} has missed the close, and trades at the next open"
+        desk.alert("warning", text, instrument.name)
 
 
-def when_to_place(desk: Desk, holding: Holding) -> tuple[int, Auction | None]:
+def when_to_place(desk: Desk, instrument: InstrumentState) -> tuple[int, Auction | None]:
     """Return the time in ns until which a new order waits, and the auction that it waits for, if any.
 
     Without an auction, it waits for the market to open. The time is 0 if it need not wait.
     """
-    timing = holding.goal.timing
-    if timing and desk.now <= timing.at and not _is_forced(desk, holding):
+    timing = instrument.goal.timing
+    if timing and desk.now <= timing.at and not _is_forced(desk, instrument):
         return timing.at, timing.auction
 
-    opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
+    opens_at = instrument.calendar.opens_at(desk.now) if instrument.calendar else 0
     must_wait = opens_at > desk.now and desk.book.execution.at != "same_close"
     return opens_at if must_wait else 0, None

@@ -13,13 +13,13 @@ from importlib import import_module
 from math import inf, nan, nextafter
 from typing import get_args
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import following
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.moves import ANY_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.agents.goals.progress import give_up
 from quorum.agents.ingestion.indicators import measured_atr
-from quorum.agents.state.goals import Managed, Trade
+from quorum.agents.state.goals import ExitState, Trade
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.schemas.book.exits import EXITS
@@ -34,28 +34,28 @@ def _function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
     return function
 
 
-def follow(desk: Desk, holding: Holding) -> None:
-    """Apply the exit rules whose price or time has been reached, and register the next price or time to wake up at.
+def follow(desk: Desk, instrument: InstrumentState) -> None:
+    """Apply the exit rules whose price or time has been reached, and ask for a decision at the next such price or time.
 
     Levels are compared as floats, as in `step.on_market_data`.
     """
-    trade = holding.trade
-    if not (trade and trade.managed and holding.goal.side == trade.side) or trade.ended_by or trade.rolled:
+    trade = instrument.trade
+    if not (trade and trade.exit_state and instrument.goal.side == trade.side) or trade.ended_by or trade.rolled:
         return
-    if not holding.goal.most:  # an entry has outrun its cancel, and is closed anyway
+    if not instrument.goal.max_quantity:  # an entry has outrun its cancel, and is closed anyway
         return
-    managed = trade.managed
-    managed.atr = managed.atr or measured_atr(desk, holding)
-    last, best = following.last_price(desk, holding, trade), following.best_price(desk, holding, trade)
-    price, current = nan if last is None else trade.side * last, describe(desk, holding, trade, managed)
+    exit_state = trade.exit_state
+    exit_state.atr = exit_state.atr or measured_atr(desk, instrument)
+    last, best = following.last_price(desk, instrument, trade), following.best_price(desk, instrument, trade)
+    price, current = nan if last is None else trade.side * last, describe(desk, instrument, trade, exit_state)
     if best is not None:
-        at_best = current._replace(price=trade.side * exact(best) or managed.first_price)
+        at_best = current._replace(price=trade.side * exact(best) or exit_state.first_price)
         current = current._replace(stop=_follow_with_stop(desk, trade, at_best))
     for move in reversed(_moves(desk, current)):  # the last wins a tie
         if isinstance(move, Close) and (price >= float(move.at_or_above) or move.due <= desk.now):
-            _close(desk, holding, managed, move)
+            _close(desk, instrument, exit_state, move)
             return
-    _plan(desk, holding, describe(desk, holding, trade, managed))
+    _plan(desk, instrument, describe(desk, instrument, trade, exit_state))
 
 
 def _follow_with_stop(desk: Desk, trade: Trade, at_best: OpenPosition) -> Decimal:
@@ -68,20 +68,20 @@ def _follow_with_stop(desk: Desk, trade: Trade, at_best: OpenPosition) -> Decima
     return stop
 
 
-def describe(desk: Desk, holding: Holding, trade: Trade, managed: Managed) -> OpenPosition:
+def describe(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: ExitState) -> OpenPosition:
     """Build the view of a position that exit rules receive."""
-    side, instrument, fees = trade.side, holding.instrument, desk.book.venue.at(holding.name)
-    first, stop = float(managed.first_price), tightest(side, trade.stop, trade.widest_stop)
-    paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))
+    side, spec, fees = trade.side, instrument.spec, desk.book.venue.at(instrument.name)
+    first, stop = float(exit_state.first_price), tightest(side, trade.stop, trade.widest_stop)
+    paid, due = (side * exact(min(fees.in_bps(spec, first, way), 5_000.0)) / 10_000 for way in (side, -side))
     return OpenPosition(
-        position=managed,
-        instrument=instrument.at(desk.now),
-        price=side * exact(following.last_price(desk, holding, trade) or 0.0) or managed.first_price,
-        break_even=side * holding.entry_price() * (1 + paid) / (1 - due),
+        position=exit_state,
+        instrument=spec.at(desk.now),
+        price=side * exact(following.last_price(desk, instrument, trade) or 0.0) or exit_state.first_price,
+        break_even=side * instrument.entry_price() * (1 + paid) / (1 - due),
         stop=side * stop if stop else ANY_PRICE,
         settings=desk.book.exits,
         now=desk.now,
-        clock=holding.clock,
+        clock=instrument.clock,
     )
 
 
@@ -93,13 +93,13 @@ def _moves(desk: Desk, current: OpenPosition) -> list[Move]:
     return moves
 
 
-def _plan(desk: Desk, holding: Holding, current: OpenPosition) -> None:
+def _plan(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> None:
     moves = _moves(desk, current)
     side = current.position.side
     can_skip = current.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits)
     level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
-    following.watch_gain(desk, holding, side, side * nextafter(level, -inf))
-    desk.wake(min((move.due for move in moves if isinstance(move, Close)), default=NEVER), holding)
+    following.watch_gain(desk, instrument, side, side * nextafter(level, -inf))
+    desk.set_timer(min((move.due for move in moves if isinstance(move, Close)), default=NEVER), instrument)
 
 
 def _kind(move: Tighten | Close) -> ExitKind:
@@ -115,6 +115,6 @@ def _tighten(trade: Trade, move: Tighten) -> None:
     trade.widest_stop, trade.widest_kind = plain(abs(move.stop)), _kind(move)
 
 
-def _close(desk: Desk, holding: Holding, managed: Managed, move: Close) -> None:
-    managed.exit_kind, managed.reason = _kind(move), move.reason
-    give_up(desk, holding, managed.side, "exit")
+def _close(desk: Desk, instrument: InstrumentState, exit_state: ExitState, move: Close) -> None:
+    exit_state.exit_kind, exit_state.reason = _kind(move), move.reason
+    give_up(desk, instrument, exit_state.side, "exit")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.goals import Trade
 from quorum.ledger.money import exact, plain, to_tick
 from quorum.market.frame import BAR
@@ -20,30 +20,30 @@ def follows_ticks(desk: Desk) -> bool:
     return desk.book.exits.follow == "ticks"
 
 
-def last_price(desk: Desk, holding: Holding, trade: Trade) -> float | None:
+def last_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float | None:
     """Return the latest price for exit rules: the last close, or the last tick with `exits.follow: ticks`.
 
     Return None if there has been no such price since the position opened, or since a split.
     """
-    market = holding.market
+    market = instrument.market
     price, at = (market.price, market.priced_at) if follows_ticks(desk) else (market.close, market.closed_at)
     return price if at >= trade.opened_at and at > market.actions.get("split", 0) else None
 
 
-def best_price(desk: Desk, holding: Holding, trade: Trade) -> float | None:
+def best_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float | None:
     """Return the most favorable price since the trailing stop was last updated, or None if there has been none."""
-    return _better(trade.side, trade.best_price, last_price(desk, holding, trade))
+    return _better(trade.side, trade.best_price, last_price(desk, instrument, trade))
 
 
-def note_price(desk: Desk, holding: Holding, trade: Trade) -> None:
+def note_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Record the most favorable price of the latest market event, so that the trailing stop's next update cannot miss
     it.
     """
-    trade.best_price, row = best_price(desk, holding, trade), holding.market.row
+    trade.best_price, row = best_price(desk, instrument, trade), instrument.market.row
     if follows_ticks(desk) and row and row[0] == BAR:
         _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
-        held_ns = holding.clock.age(trade.opened_at, ended_at)
-        if 10 * held_ns >= 9 * holding.clock.age(ended_at - int(length_ns), ended_at) > 0:  # held from its open
+        held_ns = instrument.clock.age(trade.opened_at, ended_at)
+        if 10 * held_ns >= 9 * instrument.clock.age(ended_at - int(length_ns), ended_at) > 0:  # held from its open
             trade.best_price = _better(trade.side, trade.best_price, high if trade.side > 0 else low)
 
 
@@ -51,24 +51,24 @@ def _better(side: int, one: float | None, other: float | None) -> float | None:
     return other if one is None or (other is not None and side * other > side * one) else one
 
 
-def watch_gain(desk: Desk, holding: Holding, side: int, level: float) -> None:
+def watch_gain(desk: Desk, instrument: InstrumentState, side: int, level: float) -> None:
     """Arrange for the exit rules to run again when the price passes `level` in the position's favor."""
-    market = holding.market
+    market = instrument.market
     if not follows_ticks(desk) and side * market.price > side * level:
-        holding.watch_next_close()  # only a tick is beyond it, and so will be many more
+        instrument.watch_next_close()  # only a tick is beyond it, and so will be many more
     elif follows_ticks(desk) and market.row and market.row[0] == BAR:
-        holding.watch_next_price()  # the next bar may pass it and close below
+        instrument.watch_next_price()  # the next bar may pass it and close below
     elif side > 0:
-        holding.watch_above(level)
+        instrument.watch_above(level)
     else:
-        holding.watch_below(level)
+        instrument.watch_below(level)
 
 
-def trails_of(desk: Desk, holding: Holding, rules_pct: float | None, atr: Decimal) -> tuple[Trail, ...]:
+def trails_of(desk: Desk, instrument: InstrumentState, rules_pct: float | None, atr: Decimal) -> tuple[Trail, ...]:
     """Return the trailing distances of a stop that follows ticks, from the rule's `trail_pct` and the
     `exits` settings.
     """
-    settings, tick = desk.book.exits, holding.instrument.at(desk.now).tick_size
+    settings, tick = desk.book.exits, instrument.spec.at(desk.now).tick_size
     distance, gain = (
         plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None
         for atrs in (settings.trail_atr, settings.trail_after_atr)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from decimal import Decimal
 from operator import attrgetter
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import following
 from quorum.agents.goals.votes import backing
 from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
-from quorum.agents.state.goals import SizedLeg, Trade, Trigger
+from quorum.agents.state.goals import PriceLevel, SizedLeg, Trade
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
 from quorum.schemas.events.targets import Levels
 
@@ -26,7 +26,7 @@ def tightest(side: int, one: Decimal | None, other: Decimal | None) -> Decimal |
     return one if (one > other) == (side > 0) else other
 
 
-def price_of(trigger: Trigger | None, fill: Decimal, way: int) -> Decimal | None:
+def price_of(trigger: PriceLevel | None, fill: Decimal, way: int) -> Decimal | None:
     """Convert a stop or a take-profit to a price.
 
     A distance is added to the fill price (`way` 1) or subtracted (-1).
@@ -37,14 +37,14 @@ def price_of(trigger: Trigger | None, fill: Decimal, way: int) -> Decimal | None
 # Entries
 
 
-def set_own_levels(desk: Desk, holding: Holding, leg: SizedLeg, price: Decimal) -> None:
+def set_own_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price: Decimal) -> None:
     """Set an entry's expected fill price, and the stop and take-profit that it would have as a new position.
 
     Of several stops, the nearest is used. An approved resting entry keeps its values, so its order need not be
     replaced.
     """
-    goal, side = holding.goal, leg.side
-    if leg.is_firm and leg.price and leg is not goal.now:
+    goal, side = instrument.goal, leg.side
+    if leg.is_approved and leg.price and leg is not goal.market_leg:
         return
 
     # It is expected to fill at its trigger if that is still ahead, and never beyond its limit.
@@ -54,127 +54,133 @@ def set_own_levels(desk: Desk, holding: Holding, leg: SizedLeg, price: Decimal) 
         price = leg.limit
     leg.price = price
 
-    levels = (goal.levels if leg is goal.now else leg.levels) or _NONE
-    tick = holding.instrument.at(desk.now).tick_size
-    vote = backing(desk, holding, side) if holding.signal.vote else None
-    leg.stop = _own_stop(desk, holding, leg, levels, vote.stop_price if vote else None, tick)
-    leg.take_profit = _own_take_profit(desk, holding, leg, levels, vote.target_price if vote else None, tick)
+    levels = (goal.levels if leg is goal.market_leg else leg.levels) or _NONE
+    tick = instrument.spec.at(desk.now).tick_size
+    vote = backing(desk, instrument, side) if instrument.signal.vote else None
+    leg.stop = _own_stop(desk, instrument, leg, levels, vote.stop_price if vote else None, tick)
+    leg.take_profit = _own_take_profit(desk, instrument, leg, levels, vote.target_price if vote else None, tick)
 
 
 def _own_stop(
-    desk: Desk, holding: Holding, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
-) -> Trigger | None:
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
+) -> PriceLevel | None:
     """Return the nearest of the stops that the strategy's `levels`, the book's settings and the vote ask for."""
     stop = None
     if levels.stop:
-        stop = Trigger(level_on_tick(exact(levels.stop), tick, -leg.side))
+        stop = PriceLevel(level_on_tick(exact(levels.stop), tick, -leg.side))
     if atrs := desk.book.strategy.stop_atr:
-        stop = _nearer(leg, stop, Trigger(distance=atr_distance(holding, atrs, tick)))
+        stop = _nearer(leg, stop, PriceLevel(distance=atr_distance(instrument, atrs, tick)))
     for percent in levels.stop_pct, levels.trail_pct, desk.book.exits.stop_pct:
         if percent:
             stop = _nearer(leg, stop, _in_percent(percent, leg.price, tick))
 
     # A vote's stop that the price has passed counts only if there is no other. Risk then rejects the entry.
     if voted and (stop is None or on_side(voted, float(leg.price), -leg.side)):
-        stop = _nearer(leg, stop, Trigger(level_on_tick(exact(voted), tick, -leg.side)))
+        stop = _nearer(leg, stop, PriceLevel(level_on_tick(exact(voted), tick, -leg.side)))
     return stop
 
 
 def _own_take_profit(
-    desk: Desk, holding: Holding, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
-) -> Trigger | None:
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
+) -> PriceLevel | None:
     """Return the take-profit that the strategy's `levels` ask for, or else the vote's, or else the book's."""
     if levels.take_profit:
-        return Trigger(level_on_tick(exact(levels.take_profit), tick, leg.side))
+        return PriceLevel(level_on_tick(exact(levels.take_profit), tick, leg.side))
     if levels.take_profit_pct:
         return _in_percent(levels.take_profit_pct, leg.price, tick)
     if levels.take_profit is not None:  # it was removed
         return None
     if voted and on_side(voted, float(leg.price), leg.side):
-        return Trigger(level_on_tick(exact(voted), tick, leg.side))
-    return _books_take_profit(desk, holding, leg, tick)
+        return PriceLevel(level_on_tick(exact(voted), tick, leg.side))
+    return _books_take_profit(desk, instrument, leg, tick)
 
 
-def _books_take_profit(desk: Desk, holding: Holding, leg: SizedLeg, tick: Decimal | None) -> Trigger | None:
+def _books_take_profit(
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, tick: Decimal | None
+) -> PriceLevel | None:
     """Return the nearer of the take-profits that the book's settings give."""
     levels = []
     if atrs := desk.book.strategy.take_profit_atr:
-        levels.append(Trigger(distance=atr_distance(holding, atrs, tick)))
+        levels.append(PriceLevel(distance=atr_distance(instrument, atrs, tick)))
     percent = desk.book.exits.take_profit_pct
     if percent and (leg.side > 0 or percent < 100):  # noqa: PLR2004 - no price falls by 100 %
         levels.append(_in_percent(percent, leg.price, tick))
     return min(levels, key=attrgetter("distance"), default=None)
 
 
-def atr_distance(holding: Holding, atrs: float, tick: Decimal | None) -> Decimal:
+def atr_distance(instrument: InstrumentState, atrs: float, tick: Decimal | None) -> Decimal:
     """Convert a multiple of the average true range to a price distance, rounded to whole ticks."""
-    return plain(to_tick(exact(max(atrs * holding.market.atr, MIN_DISTANCE * abs(holding.market.price))), tick))
+    return plain(to_tick(exact(max(atrs * instrument.market.atr, MIN_DISTANCE * abs(instrument.market.price))), tick))
 
 
-def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> Trigger:
-    return Trigger(None, plain(distance_of(price, exact(percent), tick)), plain(exact(percent)))
+def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> PriceLevel:
+    return PriceLevel(None, plain(distance_of(price, exact(percent), tick)), plain(exact(percent)))
 
 
-def _nearer(leg: SizedLeg, stop: Trigger | None, other: Trigger) -> Trigger:
+def _nearer(leg: SizedLeg, stop: PriceLevel | None, other: PriceLevel) -> PriceLevel:
     own, others = price_of(stop, leg.price, -leg.side), price_of(other, leg.price, -leg.side)
     return stop if stop and tightest(leg.side, others, own) == own else other
 
 
-def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trigger | None]:
+def protection_of(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceLevel | None, PriceLevel | None]:
     """Return the stop and the take-profit to place with an entry order.
 
     An entry that adds to a position uses that position's levels, so that all parts close together.
     """
     side = leg.side
-    trade = holding.trade
-    goal = holding.goal
+    trade = instrument.trade
+    goal = instrument.goal
 
     # Before a position is open, its levels are those that its first entry is expected to have.
     if trade and trade.side == side and not trade.ended_by:
         stop = trade.stop
         profit = trade.take_profit
     else:
-        first = goal.now if goal.now and goal.now.side == side else next(x for x in goal.adds if x.side == side)
+        first = (
+            goal.market_leg
+            if goal.market_leg and goal.market_leg.side == side
+            else next(x for x in goal.resting_entries if x.side == side)
+        )
         if first is leg:
             return leg.stop, leg.take_profit
-        tick = holding.instrument.tick_size
+        tick = instrument.spec.tick_size
         stop = level_on_tick(price_of(first.stop, first.price, -side), tick, -side)
         profit = level_on_tick(price_of(first.take_profit, first.price, side), tick, side)
-    own = leg.levels if leg.levels and leg is not goal.now else _NONE
+    own = leg.levels if leg.levels and leg is not goal.market_leg else _NONE
 
     # An add keeps its own stop if that is a nearer price, or if it would fill beyond the position's stop.
     is_nearer = own.stop and leg.stop and tightest(side, stop, leg.stop.price) != stop
     keeps_stop = not stop or is_nearer or ((own.stop or own.stop_pct) and side * (leg.price - stop) <= ZERO)
-    its_stop = leg.stop if keeps_stop else Trigger(stop)
+    its_stop = leg.stop if keeps_stop else PriceLevel(stop)
 
     # It keeps its own take-profit if that is a price, or if it would fill beyond the position's.
     if own.take_profit or (own.take_profit_pct and profit and side * (profit - leg.price) <= ZERO):
         return its_stop, leg.take_profit
-    return its_stop, Trigger(profit) if profit else None
+    return its_stop, PriceLevel(profit) if profit else None
 
 
 # Open positions
 
 
-def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
+def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decimal | None:
     """Return the price at which a position's stop should now be, after applying new levels and trailing.
 
     If a stop entry in the opposite direction would reverse the position, the stop is no farther away than its trigger.
     """
-    goal, side = holding.goal, trade.side
+    goal, side = instrument.goal, trade.side
     if goal.new_levels:
-        _take_levels(holding, trade, goal.new_levels, holding.instrument.at(desk.now).tick_size)
+        _take_levels(instrument, trade, goal.new_levels, instrument.spec.at(desk.now).tick_size)
         goal.new_levels = None
     if trade.trail_pct:
-        _trail(desk, holding, trade)
+        _trail(desk, instrument, trade)
     trade.best_price = None
 
     stop = tightest(side, trade.stated_stop, trade.widest_stop)
-    for leg in goal.adds:
+    for leg in goal.resting_entries:
         if leg.side != side:
             stop = tightest(side, stop, leg.trigger)
-    if stop is None and (goal.adds or goal.trims):
-        _point_out_waiting_stop(desk, holding, trade)
+    if stop is None and (goal.resting_entries or goal.scale_outs):
+        _point_out_waiting_stop(desk, instrument, trade)
     return stop
 
 
@@ -183,11 +189,11 @@ def is_tighter(trade: Trade, stop: Decimal | None) -> bool:
     return tightest(trade.side, trade.stop, stop) == stop
 
 
-def move_stop(holding: Holding, trade: Trade, stop: Decimal | None) -> None:
+def move_stop(instrument: InstrumentState, trade: Trade, stop: Decimal | None) -> None:
     """Set a position's stop price. If the stop is widened, it also replaces the separate stops of later entries."""
     if not is_tighter(trade, stop):
         trade.stops = {}
-        holding.goal.sized_at = 0  # an add that was sized by the nearer stop would risk more than its budget
+        instrument.goal.sized_at = 0  # an add that was sized by the nearer stop would risk more than its budget
     trade.stop = stop
 
 
@@ -196,13 +202,13 @@ def keep_stop(trade: Trade) -> None:
     trade.stated_stop = trade.stop
 
 
-def _take_levels(holding: Holding, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
+def _take_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
     """Apply newly stated levels to an open position. A percentage counts from its average entry price."""
 
     def level(price: float | None, percent: float | None, way: int) -> Decimal | None:
         if not percent:
             return level_on_tick(exact(price), tick, way) if price else None
-        entry = trade.rolled.entry_price if trade.rolled else holding.entry_price()
+        entry = trade.rolled.entry_price if trade.rolled else instrument.entry_price()
         entry = round(entry / tick, 6) * tick if tick else entry  # the rounding of an average must not cost a tick
         return level_on_tick(entry + way * distance_of(entry, exact(percent), tick), tick, way)
 
@@ -214,12 +220,12 @@ def _take_levels(holding: Holding, trade: Trade, levels: Levels, tick: Decimal |
         trade.trail_pct, trade.best_price = levels.trail_pct, None
 
 
-def _trail(desk: Desk, holding: Holding, trade: Trade) -> None:
+def _trail(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Let the stop follow the best price, and ask for a decision at the price that would move it next."""
     side = trade.side
-    tick = holding.instrument.at(desk.now).tick_size
-    best = following.best_price(desk, holding, trade)
-    price = exact(holding.market.price if best is None else best)
+    tick = instrument.spec.at(desk.now).tick_size
+    best = following.best_price(desk, instrument, trade)
+    price = exact(instrument.market.price if best is None else best)
     factor = 1 - side * exact(trade.trail_pct) / 100  # from a price to its stop
 
     least_move = price_step(price, tick)
@@ -233,15 +239,19 @@ def _trail(desk: Desk, holding: Holding, trade: Trade) -> None:
         trade.widest_kind = "trailing_stop"
 
     # Half a step early, so that the rounding of floats cannot miss the next move.
-    following.watch_gain(desk, holding, side, float((stop + side * least_move / 2) / factor))
+    following.watch_gain(desk, instrument, side, float((stop + side * least_move / 2) / factor))
 
 
-def _point_out_waiting_stop(desk: Desk, holding: Holding, trade: Trade) -> None:
+def _point_out_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Alert once if a position has no stop because the strategy put its stop only on an order that has
     not filled yet.
     """
-    goal, signal = holding.goal, holding.signal
-    waiting = (leg.levels for leg in (*goal.adds, *goal.trims) if leg.levels and leg.size and leg.side == trade.side)
+    goal, signal = instrument.goal, instrument.signal
+    waiting = (
+        leg.levels
+        for leg in (*goal.resting_entries, *goal.scale_outs)
+        if leg.levels and leg.size and leg.side == trade.side
+    )
     if not signal.was_told_of_stop and any(each.stop or each.stop_pct for each in waiting):
         signal.was_told_of_stop, advice = True, "to have one now, also return Want(side * fraction, stop=...)"
-        desk.alert("info", f"A position in {holding.name} {STOP_WAITS}; {advice}", holding.name)
+        desk.alert("info", f"A position in {instrument.name} {STOP_WAITS}; {advice}", instrument.name)

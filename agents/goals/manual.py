@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions, authors, progress, styles
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.goals import auctions, progress, sources, styles
 from quorum.agents.goals.adoption import adopt
 from quorum.agents.policy.sizing import SIDE_OF, fill_timeout_s
-from quorum.agents.state.goals import Ending, Goal, Statement, Trade
+from quorum.agents.state.goals import Goal, SignalEnd, StatedTarget, Trade
 from quorum.ledger.money import ZERO
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_S
@@ -19,14 +19,14 @@ LIMIT_RESTS_S = 3_600
 """Least time for which a manual limit order rests."""
 
 
-def adopt_request(desk: Desk, holding: Holding, request: TradeRequested) -> None:
+def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequested) -> None:
     """Make an operator's request the instrument's goal. It inherits nothing from the goal before it."""
     levels = Levels(stop=request.stop_price, take_profit=request.take_profit_price)
     leg = Leg(size=float(SIDE_OF[request.target]), limit=request.limit_price, levels=levels)
     reason = ": ".join(filter(None, (f"requested by {request.operator}", request.reason)))[:MAX_NOTE_CHARS]
-    target = Target(instrument=holding.name, legs=(leg,), reason=reason)
-    holding.goal = Goal()
-    adopt(desk, holding, Statement(target, request.id), max(desk.equity(), ZERO), "operator")
+    target = Target(instrument=instrument.name, legs=(leg,), reason=reason)
+    instrument.goal = Goal()
+    adopt(desk, instrument, StatedTarget(target, request.id), max(desk.equity(), ZERO), "operator")
 
     # A strategy's goal stands until its next target. Nobody restates a manual entry, so it must lapse.
     lasts_s = fill_timeout_s(desk.limits, desk.bar_s)
@@ -34,53 +34,53 @@ def adopt_request(desk: Desk, holding: Holding, request: TradeRequested) -> None
         lasts_s = max(lasts_s, desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s))
     elif desk.book.execution.rests:
         lasts_s += styles.lifetime_s(desk)
-    for entry in holding.goal.entries:
+    for entry in instrument.goal.entries:
         entry.at_most = request.max_quantity
-        holding.goal.lapses_at = holding.clock.after(desk.now, lasts_s * NS_PER_S)
+        instrument.goal.lapses_at = instrument.clock.after(desk.now, lasts_s * NS_PER_S)
 
 
-def use_goal(holding: Holding, goal: Goal, trade: Trade | None) -> None:
+def use_goal(instrument: InstrumentState, goal: Goal, trade: Trade | None) -> None:
     """Put a goal and its round trip in place as they are, for example again after a request was only tried out."""
-    holding.goal = goal
-    holding.trade = trade
+    instrument.goal = goal
+    instrument.trade = trade
 
 
-def strategy_side(desk: Desk, holding: Holding) -> int:
+def strategy_side(desk: Desk, instrument: InstrumentState) -> int:
     """Return the side that the strategy wants at an auction, or else now: 1 for long, -1 for short and 0 for flat."""
-    for scheduled in desk.scheduled.get(holding.lead.name, ()):
+    for scheduled in desk.scheduled.get(instrument.lead.name, ()):
         if size := auctions.size_of(scheduled):
             return sign(size)
-    return holding.signal.stated.side if holding.signal.stated else 0
+    return instrument.signal.stated.side if instrument.signal.stated else 0
 
 
-def end_if_done(desk: Desk, holding: Holding) -> None:
+def end_if_done(desk: Desk, instrument: InstrumentState) -> None:
     """Return control of an instrument to the strategy once its manual trade has neither a position nor an order."""
-    if holding.position.quantity or holding.orders.working or holding.goal.entries:
+    if instrument.position.quantity or instrument.orders.working or instrument.goal.entries:
         return
-    holding.goal = Goal()
+    instrument.goal = Goal()
 
     # The signal that stood during the manual trade must not open a position now. A new vote or a new target may.
-    signal = holding.signal
-    wanted_side = strategy_side(desk, holding)
+    signal = instrument.signal
+    wanted_side = strategy_side(desk, instrument)
     if desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio:
         voted_side = SIDES[signal.vote.action] if signal.vote else 0
-        would_enter = voted_side == wanted_side or authors.overrules(desk, holding)
-        signal.spent_side = voted_side if would_enter else 0
-        authors.return_to_strategy(desk, holding)
+        would_enter = voted_side == wanted_side or sources.overrules(desk, instrument)
+        signal.locked_side = voted_side if would_enter else 0
+        sources.return_to_strategy(desk, instrument)
     elif wanted_side:
-        progress.end_signal(desk, holding, wanted_side, "manual")
+        progress.end_signal(desk, instrument, wanted_side, "manual")
 
 
-def unlock(desk: Desk, holding: Holding) -> None:
+def unlock(desk: Desk, instrument: InstrumentState) -> None:
     """Let the strategy and the vote enter again without a new signal, although their last trade has ended."""
-    signal = holding.signal
-    signal.spent_side = 0
+    signal = instrument.signal
+    signal.locked_side = 0
     signal.is_vote_followed = False
-    holding.ending = Ending(desk.seq)
+    instrument.ending = SignalEnd(desk.seq)
 
     # A rule states its target again at the next bar. Weights and other programs may not do so for a long time.
     stated = signal.stated
-    if stated and stated.is_spent and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
-        stated.is_spent = False
-        authors.return_to_strategy(desk, holding)
-    desk.touch(holding)
+    if stated and stated.is_locked_out and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
+        stated.is_locked_out = False
+        sources.return_to_strategy(desk, instrument)
+    desk.mark_dirty(instrument)

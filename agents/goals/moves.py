@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.state.goals import ExitMemory, Managed
+from quorum.agents.state.goals import ExitMemory, ExitState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_tick
 from quorum.market.calendar import Clock
@@ -35,7 +35,7 @@ UNMEASURED_STEP = Decimal("0.001")
 class OpenPosition(NamedTuple):
     """What an exit rule receives: an open position with its current price, stop and settings."""
 
-    position: Managed
+    position: ExitState
     instrument: Instrument
     price: Decimal
     """The last close, or with `follow: ticks` the last price. Like `break_even`, it is negative for a short."""

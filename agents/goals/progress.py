@@ -9,22 +9,22 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions, missed, styles
-from quorum.agents.goals.adoption import size_trims, state_levels
+from quorum.agents.goals.adoption import set_levels, size_scale_outs
 from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.policy.suggested_levels import on_side
-from quorum.agents.state.goals import Ending, Goal, Managed, SizedLeg, Trade, Why
-from quorum.agents.state.orders import Lot, Order, Terms
+from quorum.agents.state.goals import EndReason, ExitState, Goal, SignalEnd, SizedLeg, Trade
+from quorum.agents.state.orders import Lot, Order, OrderTerms
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import CUT_SHORT, DECLINED, PASSED, OrderFilled
 from quorum.schemas.events.targets import Levels
 
-_IN_WORDS: dict[Why, str] = {
+_IN_WORDS: dict[EndReason, str] = {
     "stop": "its stop has closed the position",
     "take-profit": "its take-profit has closed the position",
     "time limit": "its time is up",
@@ -39,369 +39,379 @@ _IN_WORDS: dict[Why, str] = {
 }
 
 
-def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
+def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) -> None:
     """Stop wanting a long or a short position until the strategy's next target. An opposite stop entry stays active."""
-    goal = holding.goal
+    goal = instrument.goal
     is_goals_side = goal.side == side
     if is_goals_side and why in ("passed", "time limit"):
-        missed.report_unreached(desk, holding, _IN_WORDS[why])
+        missed.report_unreached(desk, instrument, _IN_WORDS[why])
 
     # The signal behind this side must not open it again.
-    if is_goals_side or any(leg.side == side for leg in goal.adds):
-        goal.adds = [leg for leg in goal.adds if leg.side != side]
-        holding.signal.spent_side = side
-        if goal.author == "strategy":
-            end_signal(desk, holding, side, why)
+    if is_goals_side or any(leg.side == side for leg in goal.resting_entries):
+        goal.resting_entries = [leg for leg in goal.resting_entries if leg.side != side]
+        instrument.signal.locked_side = side
+        if goal.source == "strategy":
+            end_signal(desk, instrument, side, why)
     if is_goals_side:
         _turn_to(goal, 0)
-        goal.now = None
-        goal.reached = []
+        goal.market_leg = None
+        goal.filled_entries = []
 
     # Whatever is still held on this side is closed at the next decision.
-    trade = holding.trade
+    trade = instrument.trade
     if trade and trade.side == side:
         trade.ended_by = why
         trade.rolled = None
-        holding.trade = trade if holding.held(side) else None
-    desk.touch(holding)
+        instrument.trade = trade if instrument.held(side) else None
+    desk.mark_dirty(instrument)
 
 
 def _turn_to(goal: Goal, side: int) -> None:
     """Give a goal another side, or none (0). It keeps no position, levels or scale-outs of the old one."""
     goal.side = side
-    goal.most = ZERO
+    goal.max_quantity = ZERO
     goal.levels = None
     goal.new_levels = None
-    goal.trims = []
+    goal.scale_outs = []
 
 
-def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
+def end_signal(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) -> None:
     """Lock out the strategy's long or short signal, as after a stop, so that it does not open the position again."""
-    holding.ending = Ending(desk.seq, side, why, desk.now)
-    auctions.drop_side(desk, holding, side)
-    stated = holding.signal.stated
+    instrument.ending = SignalEnd(desk.seq, side, why, desk.now)
+    auctions.drop_side(desk, instrument, side)
+    stated = instrument.signal.stated
     if stated is None:
         return
 
     # A target with an entry on the other side lives on for that side.
-    goal = holding.goal
-    if goal.adds or (goal.side and goal.side == -side):
+    goal = instrument.goal
+    if goal.resting_entries or (goal.side and goal.side == -side):
         stated.side = -side
-    elif not stated.is_spent:
-        stated.is_spent = True
+    elif not stated.is_locked_out:
+        stated.is_locked_out = True
         if stated.unit == "fraction":
-            name = holding.lead.name
+            name = instrument.lead.name
             reason = f"the strategy wants flat: {_IN_WORDS[why]}"
             desk.emit(PositionWanted, name, desk.cause, instrument=name, position=0.0, reason=reason)
 
 
-def drop_entries(holding: Holding) -> None:
+def drop_entries(instrument: InstrumentState) -> None:
     """Drop all unfilled entries and keep the position.
 
     The next target can enter again, even if it repeats the last one.
     """
-    goal = holding.goal
+    goal = instrument.goal
 
     # An entry may still fill before its cancel arrives. That fill is kept, too.
-    if goal.entries and holding.held(goal.side) <= goal.most:
+    if goal.entries and instrument.held(goal.side) <= goal.max_quantity:
         largest = max(leg.quantity for leg in goal.entries)
-        goal.most = max(goal.most, min(holding.reach(goal.side), largest))
+        goal.max_quantity = max(goal.max_quantity, min(instrument.held_or_ordered(goal.side), largest))
 
-    goal.now = None
-    goal.adds = []
-    goal.reached = []
+    goal.market_leg = None
+    goal.resting_entries = []
+    goal.filled_entries = []
     goal.lapses_at = NEVER
     if goal.target:
         goal.target = replace(goal.target, legs=())
 
 
-def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") -> None:
+def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndReason = "refused") -> None:
     """Drop an entry permanently, with the larger steps of its ladder.
 
     If nothing is held yet, give up that whole direction.
     """
-    goal, trade = holding.goal, holding.trade
+    goal, trade = instrument.goal, instrument.trade
     if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
         trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
-    if not holding.reach(leg.side):
-        give_up(desk, holding, leg.side, why)
+    if not instrument.held_or_ordered(leg.side):
+        give_up(desk, instrument, leg.side, why)
         return
-    if leg is goal.now:
-        leg.quantity, leg.is_firm = min(leg.quantity, holding.held(leg.side)), True
-    goal.adds = [each for each in goal.adds if each.side != leg.side or each.size < leg.size]
+    if leg is goal.market_leg:
+        leg.quantity, leg.is_approved = min(leg.quantity, instrument.held(leg.side)), True
+    goal.resting_entries = [each for each in goal.resting_entries if each.side != leg.side or each.size < leg.size]
 
 
-def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
+def give_up_all(desk: Desk, instrument: InstrumentState, why: EndReason) -> None:
     """Stop wanting any position, long or short, until the strategy's next target."""
     for side in 1, -1:
-        give_up(desk, holding, side, why)
+        give_up(desk, instrument, side, why)
 
 
-def pass_time(desk: Desk, holding: Holding) -> None:
+def follow_deadlines(desk: Desk, instrument: InstrumentState) -> None:
     """Drop expired entries and end a wanted position at its time limit, or set a timer if that time is still ahead."""
-    goal = holding.goal
+    goal = instrument.goal
     if goal.lapses_at <= desk.now:
-        drop_entries(holding)
+        drop_entries(instrument)
     elif goal.lapses_at < NEVER:
-        desk.wake(goal.lapses_at, holding)
+        desk.set_timer(goal.lapses_at, instrument)
 
     until = goal.target.until if goal.target else 0
     if not until:
         return
     if until > desk.now:
-        desk.wake(until, holding)
+        desk.set_timer(until, instrument)
     elif goal.timed_side:
-        give_up(desk, holding, goal.timed_side, "time limit")
+        give_up(desk, instrument, goal.timed_side, "time limit")
     else:
-        give_up_all(desk, holding, "time limit")
+        give_up_all(desk, instrument, "time limit")
 
 
-def settle_for(holding: Holding, leg: SizedLeg, quantity: Decimal) -> None:
+def settle_for(instrument: InstrumentState, leg: SizedLeg, quantity: Decimal) -> None:
     """Fix an entry's size at the position that risk has approved.
 
-    A reduced size is final. Otherwise each new price could free a little room and cause another small order.
+    A reduced size is final. Otherwise each new price could free a little headroom and cause another small order.
     """
     cut = leg.quantity - quantity
     leg.quantity = quantity
-    leg.is_firm = True
+    leg.is_approved = True
     if not cut:
         return
 
     # A leg's quantity is the whole position at its price, so the legs above shrink by as much.
-    for above in holding.goal.adds:
-        if above.side == leg.side and above.size > leg.size and not above.is_firm:
+    for above in instrument.goal.resting_entries:
+        if above.side == leg.side and above.size > leg.size and not above.is_approved:
             above.quantity -= cut
 
 
-def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
+def follow_end(desk: Desk, instrument: InstrumentState, entry: Order, reason: str) -> None:
     """Decide what becomes of the unfilled rest of an entry order that has ended, for the executor's `reason`."""
-    goal = holding.goal
+    goal = instrument.goal
     terms = entry.terms
     if goal.side != terms.side and not (entry.has_filled or terms.limit or terms.trigger):
-        missed.report(desk, holding, terms.side, "the signal has ended before the venue filled the order")
-    for leg in (goal.now, *goal.adds):
+        missed.report(desk, instrument, terms.side, "the signal has ended before the venue filled the order")
+    for leg in (goal.market_leg, *goal.resting_entries):
         if leg and terms.is_entry(leg.side, leg.limit, leg.trigger):
-            _follow_end_of_leg(desk, holding, leg, entry, reason)
+            _follow_end_of_leg(desk, instrument, leg, entry, reason)
 
 
-def _follow_end_of_leg(desk: Desk, holding: Holding, leg: SizedLeg, entry: Order, reason: str) -> None:
+def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: Order, reason: str) -> None:
     """Settle, drop or retry the leg whose entry order has ended."""
-    goal = holding.goal
-    trade = holding.trade
-    held = holding.held(leg.side)
-    is_at_market = leg is goal.now
+    goal = instrument.goal
+    trade = instrument.trade
+    held = instrument.held(leg.side)
+    is_at_market = leg is goal.market_leg
     is_unasked = not entry.is_canceling
 
     # A limit or the balance has left no headroom for the rest, so the entry counts as complete.
-    if reason in CUT_SHORT and trade and held and (leg.is_firm or not entry.has_filled):
-        settle_for(holding, leg, min(leg.quantity, held))
+    if reason in CUT_SHORT and trade and held and (leg.is_approved or not entry.has_filled):
+        settle_for(instrument, leg, min(leg.quantity, held))
         trade.size = leg.size if is_at_market else max(trade.size, leg.size)
-        goal.adds = [each for each in goal.adds if each is not leg]
+        goal.resting_entries = [each for each in goal.resting_entries if each is not leg]
 
     # The price was already beyond the stop or take-profit, so the trade is over, as if it had closed at once.
-    elif reason == PASSED and is_unasked and is_at_market and goal.unit == "fraction" and not holding.reach(leg.side):
-        drop_leg(desk, holding, leg, "passed")
+    elif (
+        reason == PASSED
+        and is_unasked
+        and is_at_market
+        and goal.unit == "fraction"
+        and not instrument.held_or_ordered(leg.side)
+    ):
+        drop_leg(desk, instrument, leg, "passed")
 
     # The account cannot take it, or it was a manual trade, which is tried once.
     elif (reason.startswith(DECLINED) and is_unasked) or goal.request:
-        drop_leg(desk, holding, leg)
+        drop_leg(desk, instrument, leg)
 
-    elif is_unasked and styles.applies_to(desk, holding, leg):
-        _follow_limit_entry(holding, leg, entry)
+    elif is_unasked and styles.applies_to(desk, instrument, leg):
+        _follow_limit_entry(instrument, leg, entry)
 
     # Prices will have moved by the time of the next order.
-    elif leg.quantity > held and (is_at_market or desk.constrained(holding, "stop", "close")):
-        _retry(holding, leg)
+    elif leg.quantity > held and (is_at_market or desk.restriction_on(instrument, "stop", "close")):
+        _retry(instrument, leg)
 
 
-def _follow_limit_entry(holding: Holding, leg: SizedLeg, entry: Order) -> None:
+def _follow_limit_entry(instrument: InstrumentState, leg: SizedLeg, entry: Order) -> None:
     """Settle for what a limit order under `execution.style` has filled. If that is nothing, try with the next bar."""
-    held = holding.held(leg.side)
+    held = instrument.held(leg.side)
     if entry.has_filled and held:
-        settle_for(holding, leg, min(leg.quantity, held))
+        settle_for(instrument, leg, min(leg.quantity, held))
     else:
-        leg.waits_for_bar = holding.market.closed_until + 1
-        _retry(holding, leg)
+        leg.waits_for_bar = instrument.market.closed_until + 1
+        _retry(instrument, leg)
 
 
-def _retry(holding: Holding, leg: SizedLeg) -> None:
+def _retry(instrument: InstrumentState, leg: SizedLeg) -> None:
     """Have the rest of an entry sized again before its next order. A futures roll keeps its quantity."""
-    leg.is_firm = bool(holding.trade and holding.trade.rolled)
-    holding.goal.sized_at = 0
+    leg.is_approved = bool(instrument.trade and instrument.trade.rolled)
+    instrument.goal.sized_at = 0
 
 
-def size_again(holding: Holding) -> None:
+def size_again(instrument: InstrumentState) -> None:
     """Discard the approved sizes of unfilled entries, so that they are computed again at current prices."""
-    goal = holding.goal
+    goal = instrument.goal
     goal.sized_at = 0
-    for leg in (goal.now, *goal.adds):
-        if leg and leg.quantity > holding.held(leg.side):
-            leg.is_firm = False
+    for leg in (goal.market_leg, *goal.resting_entries):
+        if leg and leg.quantity > instrument.held(leg.side):
+            leg.is_approved = False
             leg.waits_for_bar = 0
 
 
-def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
+def follow_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) -> None:
     """Lower the wanted quantity after a position has shrunk without our order, so that the difference is not bought
     back.
 
     Causes are a fee paid in the traded coin, a write-off, and a trade by someone else.
     """
-    side, goal = 1 if before > ZERO else -1, holding.goal
-    if not holding.held(side):
-        give_up(desk, holding, side, "closed")
+    side, goal = 1 if before > ZERO else -1, instrument.goal
+    if not instrument.held(side):
+        give_up(desk, instrument, side, "closed")
     elif goal.side == side:
-        change = holding.held(side) - abs(before)
-        goal.most += change
-        for leg in (goal.now, *goal.adds):
+        change = instrument.held(side) - abs(before)
+        goal.max_quantity += change
+        for leg in (goal.market_leg, *goal.resting_entries):
             if leg and leg.side == side:
                 leg.quantity += change
-        size_trims(holding)
+        size_scale_outs(instrument)
 
 
-def follow_cash_out(desk: Desk, holding: Holding, side: int) -> None:
+def follow_cash_out(desk: Desk, instrument: InstrumentState, side: int) -> None:
     """Update the wanted position after a corporate action has replaced the whole position with cash.
 
     The book stops wanting that `side`, unless an entry order is still open. Its fill then starts a new round trip.
     """
-    if holding.reach(side):
-        holding.trade = None
+    if instrument.held_or_ordered(side):
+        instrument.trade = None
     else:
-        give_up(desk, holding, side, "closed")
+        give_up(desk, instrument, side, "closed")
 
 
 # Fills
 
 
-def follow_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None, before: Decimal) -> None:
+def follow_fill(
+    desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None, before: Decimal
+) -> None:
     """Update the wanted position and the current round trip after a fill.
 
     `before` is the signed position before the fill.
     """
     side = 1 if fill.side == "buy" else -1
     has_reduced = before * side < ZERO
-    if has_reduced and order is None and holding.held(-side):  # the rest stays, with its stop
-        follow_adjustment(desk, holding, before)
+    if has_reduced and order is None and instrument.held(-side):  # the rest stays, with its stop
+        follow_adjustment(desk, instrument, before)
     elif has_reduced:
-        if holding.trade and not holding.trade.ended_by:
-            _reduced(desk, holding, holding.trade, -side, order, abs(before))
-        if not (holding.held(-side) or _is_between_contracts(holding)):
-            _closed(desk, holding, -side)
+        if instrument.trade and not instrument.trade.ended_by:
+            _reduced(desk, instrument, instrument.trade, -side, order, abs(before))
+        if not (instrument.held(-side) or _is_between_contracts(instrument)):
+            _closed(desk, instrument, -side)
 
     # One fill can close a position and open the opposite one.
-    lot = holding.orders.lots.get(fill.order)
+    lot = instrument.orders.lots.get(fill.order)
     if lot and lot.held:
-        _increased(desk, holding, fill, lot, max(before * side, ZERO))
+        _increased(desk, instrument, fill, lot, max(before * side, ZERO))
 
 
-def _is_between_contracts(holding: Holding) -> bool:
+def _is_between_contracts(instrument: InstrumentState) -> bool:
     """Return whether a future is being closed for a roll, so that its round trip goes on in the next contract."""
-    trade = holding.trade
+    trade = instrument.trade
     return trade is not None and trade.rolled is not None and not trade.ended_by
 
 
-def _reduced(desk: Desk, holding: Holding, trade: Trade, side: int, order: Order | None, before: Decimal) -> None:
+def _reduced(
+    desk: Desk, instrument: InstrumentState, trade: Trade, side: int, order: Order | None, before: Decimal
+) -> None:
     """Update a round trip that has not been ended yet, after a fill has reduced its position from `before`."""
-    goal = holding.goal
-    held = holding.held(side)
+    goal = instrument.goal
+    held = instrument.held(side)
     if order is None:
-        give_up(desk, holding, side, "closed")
-    elif _is_abandoned(holding, trade, before):
+        give_up(desk, instrument, side, "closed")
+    elif _is_abandoned(instrument, trade, before):
         trade.ended_by = "target"
     elif order.protects:
-        give_up(desk, holding, side, "stop" if order.terms.role == "stop" else "take-profit")
+        give_up(desk, instrument, side, "stop" if order.terms.role == "stop" else "take-profit")
     elif order.terms.limit and order.terms.role == "exit" and goal.side == side:
-        _trimmed(desk, holding, trade, order, before)
+        _scaled_out(desk, instrument, trade, order, before)
     elif trade.rolled:  # the position keeps its size in the next contract
         return
-    elif goal.now and goal.side == side and goal.now.quantity == held:
-        trade.size = goal.now.size
+    elif goal.market_leg and goal.side == side and goal.market_leg.quantity == held:
+        trade.size = goal.market_leg.size
     else:
         trade.size *= float(held / before)
         if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
-            size_again(holding)
+            size_again(instrument)
 
 
-def _closed(desk: Desk, holding: Holding, side: int) -> None:
+def _closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
     """End the round trip of a position that is now closed, and decide whether its goal may open it again."""
-    if holding.trade and holding.trade.ended_by not in (None, "target"):
-        holding.signal.spent_side = side  # a vote from before the last fill is no new signal
-    holding.trade = None
+    if instrument.trade and instrument.trade.ended_by not in (None, "target"):
+        instrument.signal.locked_side = side  # a vote from before the last fill is no new signal
+    instrument.trade = None
 
     # The legs of a ladder that had filled are missing again.
-    goal = holding.goal
-    goal.adds = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size)
-    goal.reached = []
+    goal = instrument.goal
+    goal.resting_entries = sorted([*goal.filled_entries, *goal.resting_entries], key=lambda leg: leg.size)
+    goal.filled_entries = []
     if goal.side != side:
         return
 
     if goal.request or not goal.entries:
-        give_up(desk, holding, side, "closed")
+        give_up(desk, instrument, side, "closed")
     elif all(leg.side != side for leg in goal.entries):  # nothing is left to reverse
-        give_up_all(desk, holding, "closed")
+        give_up_all(desk, instrument, "closed")
     else:  # a restriction has closed it, so it is entered afresh once that is lifted
-        size_again(holding)
+        size_again(instrument)
 
 
-def _is_abandoned(holding: Holding, trade: Trade, held: Decimal) -> bool:
+def _is_abandoned(instrument: InstrumentState, trade: Trade, held: Decimal) -> bool:
     """Return whether a rule has left a position, or has come back before the exit could be canceled.
 
     Once such a position shrinks, it is closed. The new signal gets an entry of its own, with a new stop. A weight
     keeps what is left.
     """
-    if holding.goal.unit == "weight" or trade.rolled:
+    if instrument.goal.unit == "weight" or trade.rolled:
         return False
-    at_market, orders = Terms("exit", -trade.side), holding.orders.working.values()
+    at_market, orders = OrderTerms("exit", -trade.side), instrument.orders.working.values()
     is_recalled = any(x.is_canceling and x.terms == at_market and x.open >= held for x in orders)
-    return is_recalled or holding.goal.side != trade.side
+    return is_recalled or instrument.goal.side != trade.side
 
 
-def _trimmed(desk: Desk, holding: Holding, trade: Trade, order: Order, before: Decimal) -> None:
+def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Order, before: Decimal) -> None:
     """Update the goal after a scale-out has reduced the position from `before`."""
-    goal = holding.goal
-    held = holding.held(trade.side)
+    goal = instrument.goal
+    held = instrument.held(trade.side)
     if not held:
-        give_up(desk, holding, trade.side, "limit exit")
+        give_up(desk, instrument, trade.side, "limit exit")
         return
     trade.size *= float(held / before)
 
     # A scale-out brings its own stop and take-profit once its order has filled, even if an add has left more to close.
-    for leg in goal.trims:
+    for leg in goal.scale_outs:
         if leg.limit == order.terms.limit and not order.open:
-            state_levels(goal, leg.levels)
+            set_levels(goal, leg.levels)
 
     # Each scale-out that the position has fallen to is done.
-    done = [leg for leg in goal.trims if held <= leg.quantity < before]
+    done = [leg for leg in goal.scale_outs if held <= leg.quantity < before]
     for leg in done:
-        goal.trims.remove(leg)
-        state_levels(goal, leg.levels)
+        goal.scale_outs.remove(leg)
+        set_levels(goal, leg.levels)
         if leg.quantity == held:
             trade.size = leg.size
 
     # What was sold is not bought back.
-    goal.most = min(goal.most, held)
-    goal.now = None
-    goal.reached = []
+    goal.max_quantity = min(goal.max_quantity, held)
+    goal.market_leg = None
+    goal.filled_entries = []
     if trade.rolled:
         trade.rolled = trade.rolled._replace(quantity=trade.rolled.quantity - (before - held))
 
 
-def _increased(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
+def _increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
     """Open or enlarge the round trip after an entry's fill. `before` is what was held on its side."""
-    goal = holding.goal
+    goal = instrument.goal
     side = lot.side
-    held = holding.held(side)
+    held = instrument.held(side)
     legs = [leg for leg in goal.entries if leg.side == side and leg.quantity > before]
     filled_leg = legs[0] if legs else None
 
     # Of two stop entries on opposite sides, the first to fill decides the goal's side.
-    if legs and not before and goal.side != side and not goal.now:
+    if legs and not before and goal.side != side and not goal.market_leg:
         _turn_to(goal, side)
-        goal.adds = [leg for leg in goal.adds if leg.side == side]
+        goal.resting_entries = [leg for leg in goal.resting_entries if leg.side == side]
 
-    trade = holding.trade
+    trade = instrument.trade
     if trade is None or trade.side != side:
-        trade = _opened(desk, holding, fill, lot, filled_leg)
-        holding.trade = trade
+        trade = _opened(desk, instrument, fill, lot, filled_leg)
+        instrument.trade = trade
     elif trade.rolled and not before:  # the roll has arrived in the next contract
         trade.entry_offset = trade.rolled.entry_price - fill.price
         trade.rolled = None
@@ -413,47 +423,47 @@ def _increased(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, before
     # it.
     accounted_for = before
     if legs and goal.side == side and not trade.ended_by:
-        _reach_legs(holding, trade, legs, before)
+        _reach_legs(instrument, trade, legs, before)
         accounted_for = legs[-1].quantity
     if held > accounted_for:
         trade.size += lot.size * float((held - accounted_for) / lot.ordered)
 
 
-def _opened(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
+def _opened(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
     """Begin a round trip with the levels that its entry was placed with. `leg` is None if it is no longer wanted."""
     side = lot.side
     stop = lot.stop.price if lot.stop else None
     trade = Trade(side, min(fill.occurred_at, desk.now), stated_stop=stop, stop=stop)
     trade.take_profit = lot.take_profit.price if lot.take_profit else None
     if leg:
-        levels = holding.goal.levels if leg is holding.goal.now else leg.levels
+        levels = instrument.goal.levels if leg is instrument.goal.market_leg else leg.levels
         trade.trail_pct = (levels and levels.trail_pct) or 0.0
 
     if desk.exits:
-        atr = measured_atr(desk, holding)
-        trade.managed = Managed(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
+        atr = measured_atr(desk, instrument)
+        trade.exit_state = ExitState(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
         if not atr:
             text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
-            desk.alert("info", f"{holding.name}: {text}", holding.name)
+            desk.alert("info", f"{instrument.name}: {text}", instrument.name)
 
     if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
-        trade.widest_stop = _widest_stop(desk, holding, trade, fill.price)
+        trade.widest_stop = _widest_stop(desk, instrument, trade, fill.price)
     return trade
 
 
-def _widest_stop(desk: Desk, holding: Holding, trade: Trade, fill_price: Decimal) -> Decimal | None:
+def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_price: Decimal) -> Decimal | None:
     """Return the stop beyond which no later target may move a new position's, or None if only the strategy sets one.
 
     It is the nearest of the stops that the book's settings, trailing and the vote ask for.
     """
     side = trade.side
-    tick = holding.instrument.at(desk.now).tick_size
+    tick = instrument.spec.at(desk.now).tick_size
     distances = []
     if atrs := desk.book.strategy.stop_atr:
-        distances.append(atr_distance(holding, atrs, tick))
+        distances.append(atr_distance(instrument, atrs, tick))
     percents = trade.trail_pct, desk.book.exits.stop_pct
     distances += [distance_of(fill_price, exact(percent), tick) for percent in percents if percent]
-    vote = backing(desk, holding, side)
+    vote = backing(desk, instrument, side)
     voted_stop = on_side(vote.stop_price, float(fill_price), -side) if vote else None
     if voted_stop:
         distances.append(abs(fill_price - exact(voted_stop)))
@@ -484,10 +494,10 @@ def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, shar
         trade.entry_offset *= exact(share_before)
 
 
-def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: Decimal) -> None:
+def _reach_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg], before: Decimal) -> None:
     """Count an increase towards the legs above the earlier position, and drop the resting ones that it completes."""
-    goal = holding.goal
-    held = holding.held(trade.side)
+    goal = instrument.goal
+    held = instrument.held(trade.side)
     for leg in legs:
         # The trade's vote factor is the mean of its legs' factors, weighted by what each adds.
         if not leg.has_filled and leg.size > trade.size:
@@ -496,22 +506,22 @@ def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: De
         leg.has_filled = True
 
         # A resting leg brings its levels with its fill. Those in percent follow the new average price.
-        if leg is not goal.now:
-            state_levels(goal, leg.levels)
+        if leg is not goal.market_leg:
+            set_levels(goal, leg.levels)
         elif leg.levels and trade.adds:
-            state_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
+            set_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
 
         if held < leg.quantity:  # it has filled in part
             trade.size += (leg.size - trade.size) * float((held - before) / (leg.quantity - before))
             break
         trade.size = leg.size
-        leg.is_firm = True
+        leg.is_approved = True
         before = leg.quantity
         if held == leg.quantity:
             break
 
-    goal.most = max(goal.most, min(held, legs[-1].quantity))
-    if goal.adds:
-        goal.reached += [leg for leg in goal.adds if leg.side == trade.side and leg.quantity <= held]
-        goal.adds = [leg for leg in goal.adds if leg.side != trade.side or leg.quantity > held]
-    size_trims(holding)
+    goal.max_quantity = max(goal.max_quantity, min(held, legs[-1].quantity))
+    if goal.resting_entries:
+        goal.filled_entries += [leg for leg in goal.resting_entries if leg.side == trade.side and leg.quantity <= held]
+        goal.resting_entries = [leg for leg in goal.resting_entries if leg.side != trade.side or leg.quantity > held]
+    size_scale_outs(instrument)

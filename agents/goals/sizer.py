@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals.levels import protection_of, set_own_levels
 from quorum.agents.goals.votes import backing, conviction
 from quorum.agents.policy.rejections import Denial
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE
-from quorum.agents.state.goals import SizedLeg, Trigger
+from quorum.agents.state.goals import PriceLevel, SizedLeg
 from quorum.agents.state.memory import Totals
 from quorum.ledger.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
@@ -58,89 +58,95 @@ def largest_size(limits: RiskSettings) -> int:
     return 1 if states_size else MAX_LEVERAGE
 
 
-def whole_lots(holding: Holding, quantity: Decimal) -> Decimal:
+def whole_lots(instrument: InstrumentState, quantity: Decimal) -> Decimal:
     """Round a quantity down to whole lots, ignoring float error: a third of three contracts is 1, and not 0."""
-    return floor_to_step(_FLOAT_DIGITS.plus(quantity), holding.instrument.lot_size)
+    return floor_to_step(_FLOAT_DIGITS.plus(quantity), instrument.spec.lot_size)
 
 
-def is_too_small(holding: Holding, quantity: Decimal, price: Decimal) -> bool:
+def is_too_small(instrument: InstrumentState, quantity: Decimal, price: Decimal) -> bool:
     """Return whether an order is below the venue's minimum quantity or minimum notional."""
-    instrument = holding.instrument
-    return quantity < instrument.lot_size or quantity * abs(price) * instrument.multiplier < instrument.min_notional
+    spec = instrument.spec
+    return quantity < spec.lot_size or quantity * abs(price) * spec.multiplier < spec.min_notional
 
 
-def kept(holding: Holding, side: int) -> Amount:
+def kept(instrument: InstrumentState, side: int) -> Amount:
     """Return the long (`side` 1) or short (-1) position that a new target may keep.
 
     It is nothing if there is no such position, or if it is being stopped out. During a futures roll, the quantity is
     the one that is being rolled.
     """
-    trade = holding.trade
+    trade = instrument.trade
     if trade is None or trade.side != side or trade.ended_by:
         return _NOTHING
-    return Amount(trade.size, trade.rolled.quantity if trade.rolled else holding.held(side))
+    return Amount(trade.size, trade.rolled.quantity if trade.rolled else instrument.held(side))
 
 
-def present_size(desk: Desk, holding: Holding, equity: Decimal) -> float:
+def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> float:
     """Return the position on the goal's side as a multiple of a full position, at the last price and this equity.
 
     Half a position that has doubled while the cash stood still is 0.667. The size that it was bought for is returned if
     a full position follows from the distance to a stop and not from prices, or if it cannot be computed now.
     """
-    size, quantity = kept(holding, holding.goal.side)
-    trade = holding.trade
+    size, quantity = kept(instrument, instrument.goal.side)
+    trade = instrument.trade
     if not (trade and quantity):
         return size
-    if stated := holding.goal.full_quantity or desk.limits.order_quantity:
+    if stated := instrument.goal.full_quantity or desk.limits.order_quantity:
         return float(quantity / stated)
 
-    unit = desk.unit(holding, exact(holding.market.price))
+    unit = desk.unit(instrument, exact(instrument.market.price))
     if desk.limits.sizing == "risk_per_trade" or trade.rolled or unit <= ZERO:
         return size
-    full = _full_position(desk, holding, SizedLeg(trade.side, size), unit, equity)
+    full = _full_position(desk, instrument, SizedLeg(trade.side, size), unit, equity)
     if isinstance(full, Denial) or not (full and trade.vote_factor):
         return size
     return float(quantity / full) / trade.vote_factor
 
 
-def needs_sizing(desk: Desk, holding: Holding) -> bool:
+def needs_sizing(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entries have no size yet, or one from before the last change of equity."""
-    return not holding.goal.sized_at or holding.goal.sized_at < desk.priced_seq
+    return not instrument.goal.sized_at or instrument.goal.sized_at < desk.priced_seq
 
 
-def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None:
+def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Denial | None:
     """Compute the quantities of entries that are not yet approved, at current prices. Return a denial if that fails."""
-    goal = holding.goal
-    price = exact(holding.market.price)
+    goal = instrument.goal
+    price = exact(instrument.market.price)
     denial = None
     below: dict[int, tuple[float, Decimal]] = {}  # by side, the size and the quantity once the last leg has filled
     for leg in goal.entries:
-        set_own_levels(desk, holding, leg, price)
-        held = kept(holding, leg.side)
+        set_own_levels(desk, instrument, leg, price)
+        held = kept(instrument, leg.side)
         size, quantity = below.get(leg.side, held)
 
         rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
-        if not leg.is_firm:
-            if leg is goal.now and goal.unit == "fraction":  # prices may have moved while it waited
-                size = present_size(desk, holding, equity)
-            found = _quantity(desk, holding, leg, size, quantity, price, equity)
+        if not leg.is_approved:
+            if leg is goal.market_leg and goal.unit == "fraction":  # prices may have moved while it waited
+                size = present_size(desk, instrument, equity)
+            found = _quantity(desk, instrument, leg, size, quantity, price, equity)
             if isinstance(found, Denial):
                 denial = found
-                leg.quantity = max(leg.quantity, whole_lots(holding, quantity))
+                leg.quantity = max(leg.quantity, whole_lots(instrument, quantity))
             else:
                 is_increase = found > held.quantity
-                leg.quantity = held.quantity + whole_lots(holding, found - held.quantity) if is_increase else found
+                leg.quantity = held.quantity + whole_lots(instrument, found - held.quantity) if is_increase else found
                 rest = found - leg.quantity
 
         # If the ladder has already filled beyond its leg at the market, the next leg builds on what is held.
-        is_overtaken = leg is goal.now and leg.quantity < quantity <= goal.most
+        is_overtaken = leg is goal.market_leg and leg.quantity < quantity <= goal.max_quantity
         below[leg.side] = (size, quantity) if is_overtaken else (leg.size, leg.quantity + rest)
     goal.sized_at = 0 if denial else desk.priced_seq
     return denial
 
 
 def _quantity(
-    desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, price: Decimal, equity: Decimal
+    desk: Desk,
+    instrument: InstrumentState,
+    leg: SizedLeg,
+    size: float,
+    quantity: Decimal,
+    price: Decimal,
+    equity: Decimal,
 ) -> Decimal | Denial:
     """Return the position at a leg before rounding, given the size and the quantity of the position just below it."""
     # A buy limit is sized at the last price, because that is higher and the order then cannot be too large.
@@ -151,27 +157,33 @@ def _quantity(
 
     if not price:
         return Denial("stale price")
-    unit = desk.unit(holding, price)
+    unit = desk.unit(instrument, price)
     if unit <= ZERO:
         return Denial("no exchange rate" if price > ZERO else "price below one tick")
-    if desk.uses_atr and holding.market.bars < desk.book.features.atr:
-        return _too_few_bars(holding, desk.book.features.atr)
+    if desk.uses_atr and instrument.market.bars < desk.book.features.atr:
+        return _too_few_bars(instrument, desk.book.features.atr)
 
     # A target counts in weights, in a stated quantity, or in fractions of a full position.
-    if holding.goal.unit == "weight":
-        return max(quantity, whole_lots(holding, exact(leg.size) * equity / unit))
-    if stated := holding.goal.full_quantity:
-        return max(quantity, _within_stated_size(desk, holding, leg, exact(leg.size) * stated, unit, equity))
-    return _increased(desk, holding, leg, size, quantity, unit, equity)
+    if instrument.goal.unit == "weight":
+        return max(quantity, whole_lots(instrument, exact(leg.size) * equity / unit))
+    if stated := instrument.goal.full_quantity:
+        return max(quantity, _within_stated_size(desk, instrument, leg, exact(leg.size) * stated, unit, equity))
+    return _increased(desk, instrument, leg, size, quantity, unit, equity)
 
 
 def _increased(
-    desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, unit: Decimal, equity: Decimal
+    desk: Desk,
+    instrument: InstrumentState,
+    leg: SizedLeg,
+    size: float,
+    quantity: Decimal,
+    unit: Decimal,
+    equity: Decimal,
 ) -> Decimal | Denial:
     """Return a position of this size and quantity with the part of a full position that it lacks to reach a leg."""
     leg.clamps = ()
     leg.vote_factor = 1.0
-    full = desk.limits.order_quantity or _full_position(desk, holding, leg, unit, equity)
+    full = desk.limits.order_quantity or _full_position(desk, instrument, leg, unit, equity)
     if isinstance(full, Denial):
         return full
     if desk.limits.sizing == "risk_per_trade" and size and quantity:  # a stop that has come near would make it huge
@@ -180,13 +192,13 @@ def _increased(
     # Only a target can ask for leverage, and not the sum of past adds.
     increase = full
     part = max(leg.size - size, 0.0)
-    target = holding.goal.target
+    target = instrument.goal.target
     if part > 1.0 and target:
         largest_leg = max([1.0, *(abs(each.size) for each in target.legs)])
         increase *= exact(min(part, largest_size(desk.limits), largest_leg))
 
     # Each factor that makes it smaller is logged with the approval.
-    for name, value, factor in _scalings(desk, holding, leg.side, part):
+    for name, value, factor in _scalings(desk, instrument, leg.side, part):
         leg.clamps += (_clamp(name, value, increase * unit, increase * unit * exact(factor)),)
         increase *= exact(factor)
         if name != "fraction":
@@ -195,13 +207,13 @@ def _increased(
 
 
 def _within_stated_size(
-    desk: Desk, holding: Holding, leg: SizedLeg, asked: Decimal, unit: Decimal, equity: Decimal
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, asked: Decimal, unit: Decimal, equity: Decimal
 ) -> Decimal:
     """Return the quantity that a strategy has asked for in whole lots, but no more than a size that the book states."""
     limits = desk.limits
     leg.clamps = ()
     if largest_size(limits) > 1:
-        return whole_lots(holding, asked)
+        return whole_lots(instrument, asked)
 
     if limits.order_quantity:
         most = limits.order_quantity
@@ -209,16 +221,16 @@ def _within_stated_size(
     else:
         most = equity * exact(desk.order_pct()) / 100 / unit
         clamp = _clamp("order_pct", desk.order_pct(), asked * unit, most * unit)
-    if whole_lots(holding, asked) > most:
+    if whole_lots(instrument, asked) > most:
         leg.clamps = (clamp,)
-    return whole_lots(holding, min(asked, most))
+    return whole_lots(instrument, min(asked, most))
 
 
-def _scalings(desk: Desk, holding: Holding, side: int, part: float) -> Iterator[tuple[str, float, float]]:
+def _scalings(desk: Desk, instrument: InstrumentState, side: int, part: float) -> Iterator[tuple[str, float, float]]:
     """Yield the name, the value and the factor of everything that scales a full position down."""
     limits = desk.limits
     if desk.has_voters and limits.order_quantity is None:
-        convinced, vote = conviction(desk, holding, side), backing(desk, holding, side)
+        convinced, vote = conviction(desk, instrument, side), backing(desk, instrument, side)
         if limits.scale_by_conviction and convinced < 1.0:
             yield "conviction", convinced, convinced
         # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
@@ -228,42 +240,46 @@ def _scalings(desk: Desk, holding: Holding, side: int, part: float) -> Iterator[
         yield "fraction", part, part
 
 
-def _full_position(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal) -> Decimal | Denial:
+def _full_position(
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit: Decimal, equity: Decimal
+) -> Decimal | Denial:
     """Return the quantity of a full position. No method gets more than `order_pct`, so no estimate makes it huge."""
     limits = desk.limits
     most = equity * exact(desk.order_pct()) / 100
     if limits.sizing == "fixed_fraction":
         return most / unit
     if limits.sizing == "kelly":
-        return _by_kelly(desk, holding, leg, unit, equity, most) / unit
+        return _by_kelly(desk, instrument, leg, unit, equity, most) / unit
 
     # The other two methods divide a budget of risk by the risk of one unit, which is a distance in price.
     if limits.sizing == "volatility":
         budget_pct = limits.target_volatility_pct
-        risk = _yearly_volatility(desk, holding)
+        risk = _yearly_volatility(desk, instrument)
     else:
         budget_pct = limits.risk_per_trade_pct
-        stop, _ = protection_of(holding, leg)
-        risk = loss_at_stop(desk, holding, leg.side, leg.price, stop)
+        stop, _ = protection_of(instrument, leg)
+        risk = loss_at_stop(desk, instrument, leg.side, leg.price, stop)
     if isinstance(risk, Denial):
         return risk
 
-    asked = equity * exact(budget_pct) / 100 / desk.unit(holding, exact(risk))
+    asked = equity * exact(budget_pct) / 100 / desk.unit(instrument, exact(risk))
     if asked * unit > most:
         leg.clamps = (_clamp("order_pct", desk.order_pct(), asked * unit, most),)
     return min(asked, most / unit)
 
 
-def _by_kelly(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal, most: Decimal) -> Decimal:
+def _by_kelly(
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit: Decimal, equity: Decimal, most: Decimal
+) -> Decimal:
     """Return the notional of a full position by the Kelly criterion: at least a small probe, and at most `most`."""
     limits = desk.limits
     totals = desk.memory.totals
     asked = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
 
     # The venue must still take the probe after it has been scaled down and rounded to lots.
-    lot = holding.instrument.lot_size * unit
-    smallest = max(holding.instrument.min_notional * desk.rate(holding), lot / 2) + lot
-    for _, _, factor in _scalings(desk, holding, leg.side, leg.size):
+    lot = instrument.spec.lot_size * unit
+    smallest = max(instrument.spec.min_notional * desk.rate(instrument), lot / 2) + lot
+    for _, _, factor in _scalings(desk, instrument, leg.side, leg.size):
         smallest /= exact(factor or 1.0)
     probe = max(most * PROBE, smallest)
 
@@ -298,40 +314,42 @@ def _doubt(totals: Totals, limits: RiskSettings) -> str:
     return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
 
 
-def _yearly_volatility(desk: Desk, holding: Holding) -> float | Denial:
+def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Denial:
     """Return the annualized standard deviation of the price."""
-    per_bar, calendar = sqrt(holding.market.variance) * holding.market.price, holding.calendar
+    per_bar, calendar = sqrt(instrument.market.variance) * instrument.market.price, instrument.calendar
     days = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
     day_s = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
-    return _unmeasured(holding, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)
+    return _unmeasured(instrument, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)
 
 
-def loss_at_stop(desk: Desk, holding: Holding, side: int, entry: Decimal, stop: Trigger | None) -> float | Denial:
+def loss_at_stop(
+    desk: Desk, instrument: InstrumentState, side: int, entry: Decimal, stop: PriceLevel | None
+) -> float | Denial:
     """Return the loss per unit, as a price distance, if a position entered at the price `entry` is stopped out.
 
     It includes the fees and slippage of both fills. Without a stop, a distance of `UNSTOPPED_ATR` ATRs is assumed.
     Return a denial if the ATR is based on too few bars, or is almost 0.
     """
-    atr = holding.market.atr
+    atr = instrument.market.atr
     if stop is None:
         distance = UNSTOPPED_ATR * atr
     else:
         distance = float(side * (entry - stop.price) if stop.price else stop.distance or ZERO)
-    costs = float(desk.fee(holding, 1) + desk.fee(holding, -1)) + 2 * desk.book.venue.slippage_bps / 10_000
-    loss = max(distance, NEAREST_STOP_ATR * atr) + costs * holding.market.price
-    return _unmeasured(holding, desk.book.features.atr, atr) or loss
+    costs = float(desk.fee(instrument, 1) + desk.fee(instrument, -1)) + 2 * desk.book.venue.slippage_bps / 10_000
+    loss = max(distance, NEAREST_STOP_ATR * atr) + costs * instrument.market.price
+    return _unmeasured(instrument, desk.book.features.atr, atr) or loss
 
 
-def _unmeasured(holding: Holding, bars_needed: int, move: float) -> Denial | None:
+def _unmeasured(instrument: InstrumentState, bars_needed: int, move: float) -> Denial | None:
     """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
-    if holding.market.bars < bars_needed:
-        return _too_few_bars(holding, bars_needed)
-    least = max(LEAST_MOVE_TICKS * float(holding.instrument.tick_size or 0), MIN_DISTANCE * holding.market.price)
+    if instrument.market.bars < bars_needed:
+        return _too_few_bars(instrument, bars_needed)
+    least = max(LEAST_MOVE_TICKS * float(instrument.spec.tick_size or 0), MIN_DISTANCE * instrument.market.price)
     return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
 
 
-def _too_few_bars(holding: Holding, needed: int) -> Denial:
-    return Denial("volatility is not measured yet", "closed bars", str(needed), str(holding.market.bars))
+def _too_few_bars(instrument: InstrumentState, needed: int) -> Denial:
+    return Denial("volatility is not measured yet", "closed bars", str(needed), str(instrument.market.bars))
 
 
 def _clamp(name: str, value: float, before: Decimal, after: Decimal) -> Clamp:

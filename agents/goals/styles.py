@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.goals import SizedLeg
 from quorum.ledger.money import exact, level_on_tick, moved_by_bps
 
@@ -12,17 +12,17 @@ LIFETIME_BARS = 5
 """How long the order rests if the book does not say."""
 
 
-def applies_to(desk: Desk, holding: Holding, leg: SizedLeg) -> bool:
+def applies_to(desk: Desk, instrument: InstrumentState, leg: SizedLeg) -> bool:
     """Return whether an entry gets its limit price from the book's style. One with a price of its own does not."""
-    return desk.book.execution.rests and leg is holding.goal.now
+    return desk.book.execution.rests and leg is instrument.goal.market_leg
 
 
-def limit_price(desk: Desk, holding: Holding, leg: SizedLeg) -> Decimal | None:
+def limit_price(desk: Desk, instrument: InstrumentState, leg: SizedLeg) -> Decimal | None:
     """Return the price that is `execution.offset_bps` better than the last one, or None if the style does not apply."""
-    if not applies_to(desk, holding, leg):
+    if not applies_to(desk, instrument, leg):
         return None
-    price = moved_by_bps(exact(holding.market.price), -leg.side * desk.book.execution.offset_bps)
-    return level_on_tick(price, holding.instrument.at(desk.now).tick_size, -leg.side)
+    price = moved_by_bps(exact(instrument.market.price), -leg.side * desk.book.execution.offset_bps)
+    return level_on_tick(price, instrument.spec.at(desk.now).tick_size, -leg.side)
 
 
 def lifetime_s(desk: Desk) -> int:

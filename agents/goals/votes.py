@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from itertools import chain
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.consensus import OpenQuestion
-from quorum.agents.state.goals import Reason
+from quorum.agents.state.goals import StatedReason
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -22,35 +22,35 @@ from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import QuestionAsked
 
 
-def vote_on(desk: Desk, holding: Holding) -> ConsensusReached | None:
+def vote_on(desk: Desk, instrument: InstrumentState) -> ConsensusReached | None:
     """Return the models' latest consensus on an instrument; None if there is none, or if it has expired."""
-    signal = holding.signal
+    signal = instrument.signal
     return signal.vote if desk.now < signal.vote_ends_at else None
 
 
-def reason_of(vote: ConsensusReached) -> Reason:
+def reason_of(vote: ConsensusReached) -> StatedReason:
     """Return a vote as the reason for a trade."""
     text = f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f})"
-    return Reason(text, vote.observed_at, vote.id)
+    return StatedReason(text, vote.observed_at, vote.id)
 
 
-def backing(desk: Desk, holding: Holding, side: int) -> ConsensusReached | None:
+def backing(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReached | None:
     """Return the models' current vote if it supports this direction and may affect the entry's size and stop; else
     None.
     """
-    vote, goal = vote_on(desk, holding), holding.goal
+    vote, goal = vote_on(desk, instrument), instrument.goal
     return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.request else None
 
 
-def conviction(desk: Desk, holding: Holding, side: int) -> float:
+def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
     """Return the factor from 0 to 1 for sizing an entry by the models' vote: its confidence times its size hint.
 
     The factor is 0.5 without a supporting vote. It is 1 for a book without models, a manual trade or a portfolio
     weight.
     """
-    if not desk.book.analysts.models or holding.goal.request or holding.goal.unit == "weight":
+    if not desk.book.analysts.models or instrument.goal.request or instrument.goal.unit == "weight":
         return 1.0
-    vote = backing(desk, holding, side)
+    vote = backing(desk, instrument, side)
     return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint) if vote else 0.5
 
 
@@ -59,60 +59,60 @@ def _decides(desk: Desk) -> bool:
     return desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
 
 
-def vetoes(desk: Desk, holding: Holding, side: int) -> bool:
+def vetoes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote forbids entries in this direction, which also cancels open entry orders."""
-    if not (vote := vote_on(desk, holding)) or holding.goal.request:
+    if not (vote := vote_on(desk, instrument)) or instrument.goal.request:
         return False
     return SIDES[vote.action] == -side or (vote.action == "HOLD" and desk.book.strategy.hold_exits and _decides(desk))
 
 
-def closes(desk: Desk, holding: Holding, side: int) -> bool:
+def closes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote requires closing a long (`side` 1) or a short (-1) position."""
-    return _decides(desk) and holding.goal.unit == "fraction" and vetoes(desk, holding, side)
+    return _decides(desk) and instrument.goal.unit == "fraction" and vetoes(desk, instrument, side)
 
 
-def allows_entry(desk: Desk, holding: Holding, side: int) -> bool:
+def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote permits an entry in this direction.
 
     A futures roll needs no new supporting vote.
     """
-    if not _decides(desk) or holding.goal.request or (holding.trade and holding.trade.rolled):
-        return not vetoes(desk, holding, side)
-    vote = vote_on(desk, holding)
-    return vote is not None and SIDES[vote.action] == side != holding.signal.spent_side
+    if not _decides(desk) or instrument.goal.request or (instrument.trade and instrument.trade.rolled):
+        return not vetoes(desk, instrument, side)
+    vote = vote_on(desk, instrument)
+    return vote is not None and SIDES[vote.action] == side != instrument.signal.locked_side
 
 
-def _waits(desk: Desk, holding: Holding) -> bool:
+def _waits(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entry waits for a pending vote. A manual trade and a roll do not."""
-    return desk.book.waits_for_votes and not (holding.goal.request or (holding.trade and holding.trade.rolled))
+    return desk.book.waits_for_votes and not (instrument.goal.request or (instrument.trade and instrument.trade.rolled))
 
 
-def _stale_at(desk: Desk, lead: Holding) -> int:
+def _stale_at(desk: Desk, lead: InstrumentState) -> int:
     """Return the last time at which risk still accepts an instrument's present price, with a second to spare."""
     return lead.clock.after(lead.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
 
 
-def question_before_open(desk: Desk, holding: Holding) -> int:
+def question_before_open(desk: Desk, instrument: InstrumentState) -> int:
     """Return when the models will be asked before the market opens, if an entry should wait for that
     vote; otherwise 0.
     """
-    lead = holding.lead
-    schedule = desk.voting.questions.schedules.get(lead.instrument.calendar)
-    if not (schedule and lead.calendar and _waits(desk, holding)):
+    lead = instrument.lead
+    schedule = desk.voting.questions.schedules.get(lead.spec.calendar)
+    if not (schedule and lead.calendar and _waits(desk, instrument)):
         return 0
     until = min(lead.calendar.opens_at(desk.now), _stale_at(desk, lead))
     return schedule.next_at if desk.now < schedule.next_at < until else 0
 
 
-def awaited_until(desk: Desk, holding: Holding) -> int:
+def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
     """Return until when a market entry waits for the models' pending vote, in ns; 0 if it does not wait.
 
     Once sent, a market order would fill before a veto could cancel it. The wait ends before the last price goes stale.
     """
-    schedule = desk.voting.questions.schedules.get(holding.lead.instrument.calendar)
-    if not (schedule and _waits(desk, holding)):
+    schedule = desk.voting.questions.schedules.get(instrument.lead.spec.calendar)
+    if not (schedule and _waits(desk, instrument)):
         return 0
-    lead = holding.lead
+    lead = instrument.lead
     if lead.name not in schedule.awaited and not _has_open_question(desk, lead):
         return 0
 
@@ -125,7 +125,7 @@ def awaited_until(desk: Desk, holding: Holding) -> int:
     return until if desk.now < until else 0
 
 
-def _has_open_question(desk: Desk, lead: Holding) -> bool:
+def _has_open_question(desk: Desk, lead: InstrumentState) -> bool:
     """Return whether a question about an instrument is with the voters, the screening model or the document search."""
     state = desk.voting
     searched = (each.draft for each in state.documents.open.values())
@@ -143,20 +143,22 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     """
     equity = abs(float(desk.equity())) or 1.0
     weights = {}
-    for name, holding in sorted(desk.holdings.items()):
-        goal = holding.goal
-        is_held_up = desk.constrained(holding, "stop", "close") or (holding.wait and not holding.wait.for_exits_since)
+    for name, instrument in sorted(desk.instruments.items()):
+        goal = instrument.goal
+        is_held_up = desk.restriction_on(instrument, "stop", "close") or (
+            instrument.held_back and not instrument.held_back.for_exits_since
+        )
         later = desk.scheduled.get(name)
-        leg = None if is_held_up else goal.now
+        leg = None if is_held_up else goal.market_leg
 
         # A weight that has no approved quantity yet counts as stated. Otherwise its quantity counts at the last price.
         if later and not (later[-1].only_reduces or is_held_up):
             weights[name] = later[-1].target.legs[0].size * later[-1].scale
-        elif leg and not leg.is_firm:
+        elif leg and not leg.is_approved:
             weights[name] = goal.side * leg.size
         else:
-            staying = min(holding.held(goal.side), goal.most)
+            staying = min(instrument.held(goal.side), goal.max_quantity)
             if quantity := max(staying, leg.quantity if leg else ZERO):
-                notional = abs(float(quantity * desk.unit(holding, exact(holding.market.price))))
+                notional = abs(float(quantity * desk.unit(instrument, exact(instrument.market.price))))
                 weights[name] = goal.side * notional / equity
     return weights

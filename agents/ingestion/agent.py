@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.ingestion.bars import candles_in
 from quorum.agents.ingestion.corporate_actions import record_action as on_corporate_action
@@ -47,16 +47,14 @@ def on_event(desk: Desk, event: Event) -> Sequence[NewsVetted]:
 
 def is_moment_incomplete(desk: Desk) -> bool:
     """Return whether a live bar of this moment, or a paper fill at its price, has yet to arrive."""
-    if not desk.live_bar[0]:  # in a backtest, nothing is late
-        return False
-    return are_bars_due(desk, desk.holdings) or (desk.watches_losses and are_fills_due(desk))
+    return are_bars_due(desk, desk.instruments) or (desk.watches_losses and are_fills_due(desk))
 
 
-def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """Forget an instrument's bars and indicators if new settings change the length of a bar."""
     if old.features.bar_s == desk.bar_s:
         return
-    market = holding.market
+    market = instrument.market
     indicators.learn(desk, market, ())
     market.forming = None
     market.closed_until = 0
@@ -66,12 +64,12 @@ def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
 
 def _warm_up(desk: Desk, history: HistoryGiven) -> None:
     """Start an instrument's indicators from past bars, unless the book has already seen as many bars, or enough."""
-    holding = desk.holdings.get(history.instrument)
-    if holding is None or history.interval_ns != desk.bar_s * NS_PER_S:
+    instrument = desk.instruments.get(history.instrument)
+    if instrument is None or history.interval_ns != desk.bar_s * NS_PER_S:
         return
-    market = holding.market
+    market = instrument.market
     if not market.seen_at:
         market.adjusted_until = market.adjusted_until or history.adjusted_until
     if market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
         indicators.learn(desk, market, candles_in(history))
-        desk.touch(holding)
+        desk.mark_dirty(instrument)

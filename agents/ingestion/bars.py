@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from quorum.agents.state.ingestion import Market
+from quorum.agents.state.ingestion import MarketState
 from quorum.market import periods
 from quorum.market.bars import LATE_BAR_S, Candle
 from quorum.market.calendar import Calendar
@@ -72,7 +72,7 @@ def extend(
     return None
 
 
-def add_part(market: Market, part: Candle, source: int, calendar: Calendar | None, bar_s: int) -> list[Candle]:
+def add_part(market: MarketState, part: Candle, source: int, calendar: Calendar | None, bar_s: int) -> list[Candle]:
     """Aggregate a tick or a shorter bar (`part`) into bars of `bar_s` seconds, and return those that it completes.
 
     `source` says whether it is a shorter bar, a quote or a trade. Only the best source that is delivering data is used.

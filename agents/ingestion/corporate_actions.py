@@ -1,8 +1,8 @@
-"""Works out what a split, a dividend or a delisting means for the book, and restates the prices."""
+"""Works out what a split, a dividend or a delisting means for the book, and adjusts the prices."""
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.indicators import scale
 from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
 from quorum.schemas.base import NS_PER_DAY
@@ -11,35 +11,37 @@ from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionA
 NOT_APPLIED = "was not applied"
 
 
-def is_delisted(holding: Holding) -> bool:
+def is_delisted(instrument: InstrumentState) -> bool:
     """Return whether an instrument has been delisted."""
-    return not holding.market.actions.keys().isdisjoint(DELISTINGS)
+    return not instrument.market.actions.keys().isdisjoint(DELISTINGS)
 
 
-def record_action(desk: Desk, holding: Holding, event: CorporateActionTaken) -> CorporateActionApplied | None:
+def record_action(
+    desk: Desk, instrument: InstrumentState, event: CorporateActionTaken
+) -> CorporateActionApplied | None:
     """Adjust an instrument's price and indicators for a corporate action, and return the `CorporateActionApplied` to
     book.
 
     Return None if the action is a duplicate, predates the book's data, or concerns a derivative or a delisted
     instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
     """
-    market, name = holding.market, holding.name
+    market, name = instrument.market, instrument.name
     is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
     is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)
-    if not is_new or is_history or holding.instrument.kind != "spot" or is_delisted(holding):
+    if not is_new or is_history or instrument.spec.kind != "spot" or is_delisted(instrument):
         return None
     market.actions[event.action] = event.occurred_at
     if event.action == "rename":
         desk.alert("warning", f"{name} now trades as {event.symbol}; a live book needs the new id in its file", name)
         return None
-    if problem := _problem(holding, event):
+    if problem := _problem(instrument, event):
         text = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {problem}"
         desk.alert("critical", text, name)
         return None
-    if event.action == "dividend" and desk.began_at and desk.book.accounts and holding.filled_at > event.occurred_at:
+    if event.action == "dividend" and desk.began_at and desk.book.accounts and instrument.filled_at > event.occurred_at:
         text = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
         desk.alert("warning", f"{text}; if the broker pays another amount, correct the book's `cash`", name)
-    action = _effects(desk, holding, event)
+    action = _effects(desk, instrument, event)
     if action.action != "delisting":
         market.price = float(action.price)
         market.quote = None
@@ -52,48 +54,48 @@ def record_action(desk: Desk, holding: Holding, event: CorporateActionTaken) -> 
     return action
 
 
-def _problem(holding: Holding, event: CorporateActionTaken) -> str:
-    price, is_late = holding.market.price, holding.market.priced_at > event.occurred_at
-    if event.action in ("split", "dividend") and is_late and holding.filled_at > event.occurred_at:
+def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
+    price, is_late = instrument.market.price, instrument.market.priced_at > event.occurred_at
+    if event.action in ("split", "dividend") and is_late and instrument.filled_at > event.occurred_at:
         return "the book has traded since it took effect"
     if price < 0.0 or (event.action == "dividend" and not is_late and 0.0 < price <= event.per_share):
         return f"the last price is only {price:g}"
     return ""
 
 
-def _effects(desk: Desk, holding: Holding, event: CorporateActionTaken) -> CorporateActionApplied:
-    instrument, held, last = holding.instrument.at(desk.now), holding.position.quantity, exact(holding.market.price)
+def _effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:
+    spec, held, last = instrument.spec.at(desk.now), instrument.position.quantity, exact(instrument.market.price)
     value, (new, old) = exact(event.per_share), event.ratio.as_integer_ratio()
-    is_in_price = holding.market.priced_at > event.occurred_at
+    is_in_price = instrument.market.priced_at > event.occurred_at
     if event.action == "dividend":
         price, quantity, cash = last if is_in_price or not last else last - value, held, held * value
     elif event.action == "split":
         price, shares = last if is_in_price else last * old / new, held * new / old
-        quantity = floor_to_step(shares, instrument.lot_size)
+        quantity = floor_to_step(shares, spec.lot_size)
         cash = (shares - quantity) * price
     else:
         price, quantity = ZERO if event.action == "bankruptcy" else value or last, ZERO
         cash = held * price
     return desk.emit(
         CorporateActionApplied,
-        holding.name,
+        instrument.name,
         event.id,
-        instrument=holding.name,
+        instrument=instrument.name,
         action="delisting" if event.action == "bankruptcy" else event.action,
         held=plain(held),
         quantity=plain(quantity),
-        cash=plain((cash * instrument.multiplier).quantize(COST_STEP)),
+        cash=plain((cash * spec.multiplier).quantize(COST_STEP)),
         price=plain(exact(float(price))),
-        factor=float(price / last) if last else _factor_of_history(holding, event),
-        lot_size=plain(instrument.lot_size),
-        tick_size=instrument.tick_size and plain(instrument.tick_size),
+        factor=float(price / last) if last else _factor_of_history(instrument, event),
+        lot_size=plain(spec.lot_size),
+        tick_size=spec.tick_size and plain(spec.tick_size),
         new_shares=new,
         old_shares=old,
     )
 
 
-def _factor_of_history(holding: Holding, event: CorporateActionTaken) -> float:
+def _factor_of_history(instrument: InstrumentState, event: CorporateActionTaken) -> float:
     """Return by what an action scales the indicators of a book that has warmed up, but has not yet seen a price."""
-    if event.action == "dividend" and event.per_share < holding.market.close:
-        return 1 - event.per_share / holding.market.close
+    if event.action == "dividend" and event.per_share < instrument.market.close:
+        return 1 - event.per_share / instrument.market.close
     return float(1 / event.ratio)

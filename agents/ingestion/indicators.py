@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS
-from quorum.agents.state.ingestion import Market
+from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import Candle
 from quorum.schemas.book.book import Book, FeatureSettings
@@ -30,7 +30,7 @@ _IN_MONEY = (
 )
 
 
-def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
+def count_bar(desk: Desk, market: MarketState, bar: Candle | Bar) -> None:
     """Update the indicators with a bar that has closed."""
     count = market.bars
     market.bars = count + 1
@@ -57,7 +57,7 @@ def swings(start: float, high: float, low: float, price: float) -> tuple[float, 
     return max(high / start, price / low) - 1.0, 1.0 - min(low / start, price / high)
 
 
-def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
+def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
     """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
     close, before, move = bar.close, market.close_before, market.move
     if not count % ANCHOR_BARS:
@@ -82,7 +82,7 @@ def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSett
     market.peak = max(market.peak, close)
 
 
-def learn(desk: Desk, market: Market, bars: Iterable[Candle]) -> None:
+def learn(desk: Desk, market: MarketState, bars: Iterable[Candle]) -> None:
     """Recompute the built-in indicators from warm-up bars.
 
     The last price is left alone, so no order uses an old price.
@@ -93,7 +93,7 @@ def learn(desk: Desk, market: Market, bars: Iterable[Candle]) -> None:
         count_bar(desk, market, bar)
 
 
-def scale(market: Market, factor: float) -> None:
+def scale(market: MarketState, factor: float) -> None:
     """Multiply the built-in indicators that are in price units, such as the ATR, by `factor`, as after a split."""
     for name in _IN_MONEY:
         setattr(market, name, getattr(market, name) * factor)
@@ -104,15 +104,15 @@ def bars_needed(book: Book) -> int:
     return max(book.features.atr, book.features.ema_slow if book.strategy.rule == "ema_cross" else 0)
 
 
-def measured_atr(desk: Desk, holding: Holding) -> Decimal:
+def measured_atr(desk: Desk, instrument: InstrumentState) -> Decimal:
     """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
-    market, tick = holding.lead.market, float(holding.instrument.tick_size or 0)
+    market, tick = instrument.lead.market, float(instrument.spec.tick_size or 0)
     return (
         exact(market.atr) if market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick else ZERO
     )
 
 
-def regime_of(market: Market) -> Regime:
+def regime_of(market: MarketState) -> Regime:
     """Return whether a market is calm, trending or turbulent, compared with itself. The first 30 bars are calm.
 
     A market that is not turbulent is trending if it has moved further in the last 30 to 59 bars than one standard

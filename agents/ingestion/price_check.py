@@ -25,12 +25,12 @@ def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
     if least_pct is None:
         return None
     for name in text_window.concerned(desk, event.key):
-        holding = desk.holdings[name]
-        is_closed = holding.calendar and not holding.calendar.closes_at(event.occurred_at)
-        has_history = holding.market.bars > min(ANCHOR_BARS, desk.bars_per_day) and holding.market.swing_low > 0.0
+        instrument = desk.instruments[name]
+        is_closed = instrument.calendar and not instrument.calendar.closes_at(event.occurred_at)
+        has_history = instrument.market.bars > min(ANCHOR_BARS, desk.bars_per_day) and instrument.market.swing_low > 0.0
         if is_closed or not has_history:
             continue
-        if claim := price_claim(text, name, holding.instrument.name, is_company=bool(holding.calendar)):
+        if claim := price_claim(text, name, instrument.spec.name, is_company=bool(instrument.calendar)):
             needed_pct = SHOWN_SHARE * claim.size_pct or least_pct
             move = DoubtedMove(name, event.occurred_at, claim.words, claim.side, needed_pct)
             if shown_pct(desk, move) < needed_pct:
@@ -42,14 +42,14 @@ def is_priced(desk: Desk, move: DoubtedMove) -> bool:
     """Return whether market prices have arrived up to the time of a news item, so that its claimed move
     can be checked.
     """
-    return desk.holdings[move.instrument].market.priced_at >= move.claimed_at - FRESH_NS
+    return desk.instruments[move.instrument].market.priced_at >= move.claimed_at - FRESH_NS
 
 
 def shown_pct(desk: Desk, move: DoubtedMove) -> float:
     """Return the largest actual price move of the last day or two in the direction that a news item
     claims, in percent.
     """
-    market = desk.holdings[move.instrument].market
+    market = desk.instruments[move.instrument].market
     rise, fall = swings(market.swing_from, market.swing_high, market.swing_low, market.price or market.close)
     rise_before, fall_before = swings(*market.swing_before)
     return 100.0 * (max(rise, rise_before) if move.side > 0 else max(fall, fall_before))

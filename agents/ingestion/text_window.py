@@ -25,7 +25,7 @@ STORIES_COMPARED = 64
 
 
 def _named(desk: Desk) -> dict[str, dict[str, int]]:
-    return by_text_key(desk.instruments)
+    return by_text_key(desk.instrument_ids)
 
 
 def _clocks(desk: Desk) -> list[Clock]:
@@ -36,7 +36,7 @@ def concerned(desk: Desk, key: str) -> Collection[str]:
     """Return the instruments that a news item is about, by the id or base symbol in its key; all, if it names none of
     them.
     """
-    return desk.derived(_named).get(key) or desk.holdings
+    return desk.derived(_named).get(key) or desk.instruments
 
 
 def is_foreign(desk: Desk, key: str) -> bool:
@@ -140,7 +140,7 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
     A text is weighted by its source, and by half / (half + age). That is 1/2 at the half-life, like exponential
     decay, but exact on every machine. If all weights are 0, so is the mean.
     """
-    settings, clock = desk.book.text, desk.holdings[instrument].clock
+    settings, clock = desk.book.text, desk.instruments[instrument].clock
     window, half = settings.window_min * NS_PER_MIN, (settings.half_life_min or 0) * NS_PER_MIN
     weights, scores = [], []
     for observed_at, key, score, source_weight in desk.texts.tones:
@@ -156,6 +156,6 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
 
 def newest_texts(desk: Desk, instrument: str) -> list[str]:
     """Return the wording of up to `max_texts` vetted texts about an instrument within the window, newest first."""
-    clock, window = desk.holdings[instrument].clock, desk.book.text.window_min * NS_PER_MIN
+    clock, window = desk.instruments[instrument].clock, desk.book.text.window_min * NS_PER_MIN
     own = (each for each in reversed(desk.texts.quoted) if each.vetted and instrument in concerned(desk, each.key))
     return [each.text for each in own if clock.age(each.observed_at, desk.now) <= window][: desk.book.text.max_texts]

@@ -103,7 +103,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
             yield _pass(desk, event, each, text=each.id)
         if move and len(desk.texts.unpriced) < MAX_WAITING:
             desk.texts.unpriced.append(UnpricedText(entry, cleaned(text)[:EXCERPT_CHARS], move))
-            desk.wake(desk.now + desk.bar_s * NS_PER_S)
+            desk.set_timer(desk.now + desk.bar_s * NS_PER_S)
         yield _pass(desk, event, entry)
 
 
@@ -217,7 +217,7 @@ def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool
     concerned = text_window.concerned(desk, key)
     if fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned):
         return True
-    is_for_all = len(concerned) == len(desk.instruments)
+    is_for_all = len(concerned) == len(desk.instrument_ids)
     for entry in [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]:
         seen.setdefault(entry, now)
     return False
@@ -234,7 +234,7 @@ def recheck(desk: Desk) -> None:
     unpriced, texts.unpriced = texts.unpriced, []
     for each in unpriced:
         entry, excerpt, move = each
-        if move.instrument not in desk.holdings or (shown := price_check.shown_pct(desk, move)) >= move.needed_pct:
+        if move.instrument not in desk.instruments or (shown := price_check.shown_pct(desk, move)) >= move.needed_pct:
             continue
         if price_check.is_priced(desk, move):
             texts.vetted = [other for other in texts.vetted if other.id != entry.id]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from quorum.agents.desk import Desk
 from quorum.agents.memory import lessons, trades
-from quorum.agents.memory.lessons import pass_time as on_timer
+from quorum.agents.memory.lessons import on_timer
 from quorum.agents.memory.trades import close as on_round_trip
 from quorum.agents.state.memory import Memory
 from quorum.schemas.base import Event
@@ -24,7 +24,7 @@ def on_event(desk: Desk, event: Event) -> None:
     """Take a fill that has been booked, or an operator's command about lessons."""
     match event:
         case OrderFilled():
-            trades.note_fill(desk, desk.holdings[event.key], event.order)
+            trades.note_fill(desk, desk.instruments[event.key], event.order)
         case ReviewRequested():
             lessons.review_now(desk)
         case LessonApproved():

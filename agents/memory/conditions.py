@@ -6,7 +6,7 @@ A lesson, a learned rule against losing entries, refers to these labels.
 from __future__ import annotations
 
 from quorum.agents.memory.history import PastTrade
-from quorum.agents.memory.search import Case
+from quorum.agents.memory.search import TradeCase
 from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.book.lessons import HOUR_BLOCKS, Conditions
 from quorum.schemas.events.trades import Situation, TradeClosed
@@ -25,7 +25,7 @@ def conditions_of(side: str, situation: Situation) -> Conditions:
     )
 
 
-def case_of(trade: TradeClosed | PastTrade) -> Case:
+def case_of(trade: TradeClosed | PastTrade) -> TradeCase:
     """Reduce a closed trade to its entry conditions and its result, for the search for losing patterns."""
     closed_at = trade.observed_at if isinstance(trade, TradeClosed) else trade.closed_at
-    return Case(trade.opened_at, closed_at, trade.return_pct, conditions_of(trade.side, trade.situation))
+    return TradeCase(trade.opened_at, closed_at, trade.return_pct, conditions_of(trade.side, trade.situation))

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.memory.nearest import nearest
-from quorum.agents.state.memory import DIMENSIONS, FACTS, Stored
+from quorum.agents.state.memory import DIMENSIONS, FACTS, StoredTrades
 from quorum.schemas.events.trades import Direction, Situation, TradeClosed
 
 
@@ -26,10 +26,10 @@ class PastTrade(NamedTuple):
     situation: Situation
 
 
-class History:
+class TradeHistory:
     """The latest closed trades, oldest first."""
 
-    def __init__(self, stored: Stored, most: int) -> None:
+    def __init__(self, stored: StoredTrades, most: int) -> None:
         """Keep at most `most` trades in `stored`. Its arrays become views of buffers with room to grow."""
         self.stored, self._most = stored, most
         self._facts = stored.facts = stored.facts.view(FACTS)[-most:]  # a snapshot omits the names of the fields

@@ -8,7 +8,7 @@ from __future__ import annotations
 from quorum.agents.desk import Desk
 from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.recall import history_of
-from quorum.agents.memory.search import Case, search
+from quorum.agents.memory.search import TradeCase, search
 from quorum.agents.state.memory import Lesson
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -43,7 +43,7 @@ def adapt(desk: Desk, before: Book) -> None:
         _end(desk, key, "turned off")
 
 
-def cases(desk: Desk) -> list[Case]:
+def cases(desk: Desk) -> list[TradeCase]:
     """Return the closed trades that are searched for losing patterns, oldest first."""
     closed = history_of(desk)
     return [case_of(closed[index]) for index in range(len(closed))[-desk.book.lessons.window_trades :]]
@@ -64,7 +64,7 @@ def schedule_review(desk: Desk) -> None:
         _reset_due(desk)
 
 
-def pass_time(desk: Desk) -> None:
+def on_timer(desk: Desk) -> None:
     """Expire old lessons (learned blocks on losing entries), and search the closed trades for new ones
     if that is due.
     """
@@ -94,7 +94,7 @@ def _review(desk: Desk) -> None:
     _reset_due(desk)
 
 
-def _search(desk: Desk, trades: list[Case]) -> None:
+def _search(desk: Desk, trades: list[TradeCase]) -> None:
     state = desk.memory.lessons
     state.missing = len(trades) * NEW_TRADES_PCT // 100
     state.dismissed = [(until, conditions) for until, conditions in state.dismissed if until > desk.now]

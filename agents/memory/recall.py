@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals.votes import vote_on
 from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.text_window import newest_texts, tone
 from quorum.agents.memory.conditions import conditions_of
-from quorum.agents.memory.history import History
+from quorum.agents.memory.history import TradeHistory
 from quorum.agents.memory.search import matches
 from quorum.agents.memory.similar import similar, win_rate
 from quorum.agents.memory.situation import patterns_of, vector_of
@@ -23,19 +23,19 @@ from quorum.schemas.events.trades import Neighbour, Situation
 from quorum.schemas.events.verdicts import PricePart
 
 
-def history_of(desk: Desk) -> History:
+def history_of(desk: Desk) -> TradeHistory:
     """Return the book's recent closed trades, in the form that can be searched for similar entries."""
     return desk.derived(_history)
 
 
-def _history(desk: Desk) -> History:
-    return History(desk.memory.closed, (desk.book.rag or RagSettings()).max_trades)
+def _history(desk: Desk) -> TradeHistory:
+    return TradeHistory(desk.memory.closed, (desk.book.rag or RagSettings()).max_trades)
 
 
-def situation_now(desk: Desk, holding: Holding, side: int) -> Situation:
+def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
     """Describe the current market for a proposed entry, so that it can be compared with past trades."""
-    name, market, now = holding.lead.name, holding.lead.market, desk.now
-    vote, regime, texts = vote_on(desk, holding), regime_of(market), newest_texts(desk, name)
+    name, market, now = instrument.lead.name, instrument.lead.market, desk.now
+    vote, regime, texts = vote_on(desk, instrument), regime_of(market), newest_texts(desk, name)
     return Situation(
         regime=regime,
         hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
@@ -46,24 +46,26 @@ def situation_now(desk: Desk, holding: Holding, side: int) -> Situation:
     )
 
 
-def similar_trades(desk: Desk, holding: Holding, side: int) -> tuple[Neighbour, ...]:
+def similar_trades(desk: Desk, instrument: InstrumentState, side: int) -> tuple[Neighbour, ...]:
     """Return the closed trades that are most similar to an entry, nearest first."""
-    vector = situation_now(desk, holding, side).vector
+    vector = situation_now(desk, instrument, side).vector
     return similar(history_of(desk), vector, desk.now, desk.book.rag or RagSettings())
 
 
-def with_similar_trades(desk: Desk, holding: Holding, price: PricePart) -> PricePart:
+def with_similar_trades(desk: Desk, instrument: InstrumentState, price: PricePart) -> PricePart:
     """Return a prompt's price section with the past trades added that most resemble a long and a short entry now."""
-    longs, shorts = (similar_trades(desk, holding, side) for side in (1, -1))
+    longs, shorts = (similar_trades(desk, instrument, side) for side in (1, -1))
     return replace(price, similar_longs=longs, similar_shorts=shorts)
 
 
-def is_unfamiliar(desk: Desk, holding: Holding) -> bool:
+def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument has no position, and too few similar past trades for an entry to be allowed."""
     rag = desk.book.rag or RagSettings()
-    if _is_gathering(desk, rag) or any(each.reach(1) or each.reach(-1) for each in holding.listings):
+    if _is_gathering(desk, rag) or any(
+        each.held_or_ordered(1) or each.held_or_ordered(-1) for each in instrument.listings
+    ):
         return False
-    return all(len(similar_trades(desk, holding, side)) < rag.min_similar_trades for side in (1, -1))
+    return all(len(similar_trades(desk, instrument, side)) < rag.min_similar_trades for side in (1, -1))
 
 
 def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
@@ -72,12 +74,12 @@ def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
     return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
 
 
-def judge(desk: Desk, holding: Holding, side: int, passed: list[Checked]) -> Denial | None:
+def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list[Checked]) -> Denial | None:
     """Return a denial if similar past trades argue against a new position.
 
     Checks that pass are appended to `passed`.
     """
-    situation = _situation_when_proposed(desk, holding, side)
+    situation = _situation_when_proposed(desk, instrument, side)
     if rag := desk.book.rag:
         neighbours = similar(history_of(desk), situation.vector, desk.now, rag)
         rate = win_rate(neighbours, rag)
@@ -94,11 +96,11 @@ def judge(desk: Desk, holding: Holding, side: int, passed: list[Checked]) -> Den
     return _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
 
 
-def _situation_when_proposed(desk: Desk, holding: Holding, side: int) -> Situation:
-    for permit in holding.permits.confirmations:
-        if permit.leg[0] == side and (opening := desk.memory.pending.get(permit.proposal)):
+def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
+    for asked in instrument.pending.confirmations:
+        if asked.leg.side == side and (opening := desk.memory.pending.get(asked.proposal)):
             return opening.situation
-    return situation_now(desk, holding, side)
+    return situation_now(desk, instrument, side)
 
 
 def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Denial | None:

@@ -27,7 +27,7 @@ MAX_REFUSED_SHARE = 0.5
 _TAIL = (0.0000053830, 0.0000488906, 0.0000380036, 0.0032776263, 0.0211410061, 0.0498673470, 1.0)
 
 
-class Case(NamedTuple):
+class TradeCase(NamedTuple):
     """A closed trade, with the conditions at its entry."""
 
     opened_at: int
@@ -36,7 +36,7 @@ class Case(NamedTuple):
     conditions: Conditions
 
 
-class Finding(NamedTuple):
+class LosingPattern(NamedTuple):
     """A set of entry conditions under which trades seem to lose, with its statistics; see `LessonProposed`."""
 
     conditions: Conditions
@@ -51,12 +51,14 @@ def matches(lesson: Conditions, present: Conditions) -> bool:
     return all(each in present for each in lesson)
 
 
-def without(cases: Iterable[Case], lessons: Sequence[Conditions]) -> list[Case]:
+def without(cases: Iterable[TradeCase], lessons: Sequence[Conditions]) -> list[TradeCase]:
     """Return the closed trades that match none of the `lessons`, each of which is a set of entry conditions."""
     return [case for case in cases if not any(matches(lesson, case.conditions) for lesson in lessons)]
 
 
-def search(cases: Sequence[Case], settings: LessonSettings, known: Sequence[Conditions]) -> tuple[int, list[Finding]]:
+def search(
+    cases: Sequence[TradeCase], settings: LessonSettings, known: Sequence[Conditions]
+) -> tuple[int, list[LosingPattern]]:
     """Search closed trades for entry conditions that lose. Return the number of conditions tried, and the findings.
 
     `cases` are in the order in which they closed. Trades that a `known` lesson already matches are left out, so that
@@ -72,7 +74,7 @@ def search(cases: Sequence[Case], settings: LessonSettings, known: Sequence[Cond
         period = _Period(without(later, taken))
         group = [case for case in period.cases if matches(conditions, case.conditions)]
         if not period.supports(group, settings.min_trades):
-            findings.append(Finding(conditions, (found,), 1.0, "too few later trades can test it"))
+            findings.append(LosingPattern(conditions, (found,), 1.0, "too few later trades can test it"))
             continue
         tested, p_value = period.sample(group), min(1.0, len(candidates) * normal_tail(period.score(group)))
         if tested.mean_pct >= 0.0:
@@ -84,13 +86,13 @@ def search(cases: Sequence[Case], settings: LessonSettings, known: Sequence[Cond
         else:
             objection = ""
             taken.append(conditions)
-        findings.append(Finding(conditions, (found, tested), p_value, objection))
+        findings.append(LosingPattern(conditions, (found, tested), p_value, objection))
     return tried, findings
 
 
-def groups_of(cases: Iterable[Case]) -> dict[Conditions, list[Case]]:
+def groups_of(cases: Iterable[TradeCase]) -> dict[Conditions, list[TradeCase]]:
     """Group closed trades by each condition at their entry, and by each pair of conditions."""
-    groups: dict[Conditions, list[Case]] = defaultdict(list)
+    groups: dict[Conditions, list[TradeCase]] = defaultdict(list)
     for case in cases:
         for size in (1, 2):
             for conditions in combinations(case.conditions, size):
@@ -98,7 +100,7 @@ def groups_of(cases: Iterable[Case]) -> dict[Conditions, list[Case]]:
     return groups
 
 
-def _candidates(cases: list[Case], min_trades: int) -> tuple[int, list[tuple[Conditions, Sample]]]:
+def _candidates(cases: list[TradeCase], min_trades: int) -> tuple[int, list[tuple[Conditions, Sample]]]:
     """Pick the worst group, remove its trades, and repeat. Also return how many groups there were to pick from."""
     tried, picked = 0, list[tuple[Conditions, Sample]]()
     while len(picked) < MAX_TESTED:
@@ -119,17 +121,17 @@ def _candidates(cases: list[Case], min_trades: int) -> tuple[int, list[tuple[Con
 class _Period:
     """Trades of one period, with which a group of them is compared."""
 
-    def __init__(self, cases: list[Case]) -> None:
+    def __init__(self, cases: list[TradeCase]) -> None:
         self.cases = cases
         self.mean = _total(cases) / max(1, len(cases))
         self._squares = _sum_of_squares(case.return_pct - self.mean for case in cases)
         self._days = self._excess_by_day(cases)
 
-    def supports(self, group: list[Case], min_trades: int) -> bool:
+    def supports(self, group: list[TradeCase], min_trades: int) -> bool:
         """Return whether there are enough trades both inside and outside the group."""
         return min_trades <= len(group) <= len(self.cases) - min_trades
 
-    def gap(self, group: list[Case]) -> float:
+    def gap(self, group: list[TradeCase]) -> float:
         """Return how far a group trails the others, in standard errors of a random group of its size.
 
         Its own variance would not do: a group that merely missed the rare large wins would look like a sure loser.
@@ -138,14 +140,14 @@ class _Period:
         variance = share * (1 - share) * self._squares
         return fsum([self.mean - case.return_pct for case in group]) / sqrt(variance) if variance else 0.0
 
-    def score(self, group: list[Case]) -> float:
+    def score(self, group: list[TradeCase]) -> float:
         """Return the gap, or less if it comes from few days. One bad day counts once, however many trades it had."""
         share, own = len(group) / len(self.cases), self._excess_by_day(group)
         daily = [own.get(day, 0.0) - share * excess for day, excess in self._days.items()]
         variance = _sum_of_squares(daily)
         return min(self.gap(group), -fsum(daily) / sqrt(variance)) if variance else 0.0
 
-    def sample(self, group: list[Case]) -> Sample:
+    def sample(self, group: list[TradeCase]) -> Sample:
         """Return a group's results beside those of the other trades."""
         others = len(self.cases) - len(group)
         return Sample(
@@ -158,14 +160,14 @@ class _Period:
             others_mean_pct=(_total(self.cases) - _total(group)) / others,
         )
 
-    def _excess_by_day(self, cases: list[Case]) -> dict[int, float]:
+    def _excess_by_day(self, cases: list[TradeCase]) -> dict[int, float]:
         days: dict[int, float] = defaultdict(float)
         for case in cases:
             days[case.opened_at // NS_PER_DAY] += case.return_pct - self.mean
         return days
 
 
-def _total(cases: list[Case]) -> float:
+def _total(cases: list[TradeCase]) -> float:
     return fsum([case.return_pct for case in cases])
 
 

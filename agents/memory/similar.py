@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import fsum, sqrt
 
-from quorum.agents.memory.history import History
+from quorum.agents.memory.history import TradeHistory
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.events.trades import Neighbour
@@ -14,7 +14,7 @@ UNRELATED = 128
 """Distance at which the similarity has fallen to 0. A long and a short are at least 254 apart."""
 
 
-def similar(closed: History, vector: bytes, now: int, rag: RagSettings) -> tuple[Neighbour, ...]:
+def similar(closed: TradeHistory, vector: bytes, now: int, rag: RagSettings) -> tuple[Neighbour, ...]:
     """Return the closed trades whose market conditions at entry are most similar to `vector`, nearest first.
 
     `rag` limits their number, age and distance. Each is weighted by its similarity times half_life / (half_life + age),

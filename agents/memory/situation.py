@@ -11,7 +11,7 @@ from math import frexp, sqrt
 
 import numpy as np
 
-from quorum.agents.state.ingestion import Market
+from quorum.agents.state.ingestion import MarketState
 from quorum.agents.state.memory import MEANING
 from quorum.agents.text.meaning import embed
 from quorum.schemas.events.trades import Pattern
@@ -22,7 +22,7 @@ _EXTENDED_ATR = 3
 _JUMP_DEVIATIONS = 2
 
 
-def vector_of(side: int, market: Market, regime: str, tone: tuple[int, float], texts: Sequence[str]) -> bytes:
+def vector_of(side: int, market: MarketState, regime: str, tone: tuple[int, float], texts: Sequence[str]) -> bytes:
     """Encode the market at an entry as a vector, for finding similar trades.
 
     `tone` is the news count and mean sentiment.
@@ -46,7 +46,7 @@ def vector_of(side: int, market: Market, regime: str, tone: tuple[int, float], t
     return np.array([round(max(-LIMIT, min(LIMIT, value))) for value in values], np.int8).tobytes()
 
 
-def patterns_of(side: int, market: Market) -> tuple[str, ...]:
+def patterns_of(side: int, market: MarketState) -> tuple[str, ...]:
     """Return the labels of the market patterns that are present for a long or a short entry."""
     jump = side * _ratio(market.move, sqrt(market.variance))
     applies: dict[Pattern, bool] = {
@@ -69,7 +69,7 @@ def _meaning(texts: Sequence[str]) -> list[float]:
     return [24 * _ratio(part, length) for part in total.tolist()]
 
 
-def _strength(market: Market) -> float:
+def _strength(market: MarketState) -> float:
     """Return the RSI on a scale from -1 to 1."""
     gain, loss = market.gain, market.loss
     return _ratio(gain - loss, gain + loss)

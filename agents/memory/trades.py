@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.memory import lessons
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
 from quorum.agents.memory.similar import win_rate
@@ -22,50 +22,52 @@ MAX_PENDING = 256
 """Maximum number of unfilled entries to keep besides one for each instrument."""
 
 
-def show_recalled(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
+def show_recalled(desk: Desk, instrument: InstrumentState, side: int, proposal: str) -> None:
     """Log the similar past trades that were used to judge a proposed entry."""
     if rag := desk.book.rag:
-        name, found = holding.name, similar_trades(desk, holding, side)
+        name, found = instrument.name, similar_trades(desk, instrument, side)
         desk.emit(TradesRecalled, name, proposal, instrument=name, neighbours=found, win_rate=win_rate(found, rag))
 
 
-def note_proposal(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
+def note_proposal(desk: Desk, instrument: InstrumentState, side: int, proposal: str) -> None:
     """Store the market conditions at the time an entry is proposed, since a person may confirm it much later."""
     pending = desk.memory.pending
     if proposal not in pending:
-        pending[proposal] = Opening(proposal=proposal, situation=situation_now(desk, holding, side))
+        pending[proposal] = Opening(proposal=proposal, situation=situation_now(desk, instrument, side))
     if len(pending) > MAX_PENDING + len(desk.listed):
         del pending[next(iter(pending))]
 
 
-def note_approval(desk: Desk, holding: Holding, approval: TradeApproved) -> None:
+def note_approval(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> None:
     """Store the market conditions of an approved entry until it fills, for the memory of past trades."""
-    note_proposal(desk, holding, SIGN[approval.side], approval.proposal)
+    note_proposal(desk, instrument, SIGN[approval.side], approval.proposal)
     desk.memory.pending[approval.id] = desk.memory.pending.pop(approval.proposal)
 
 
-def note_fill(desk: Desk, holding: Holding, order: str) -> None:
+def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
     """Start recording a trade at its entry's first fill, and update its cost at later fills.
 
     A late fill of the same entry order does not start a second record.
     """
-    if not ((lot := holding.orders.lots.get(order)) and lot.held):
+    if not ((lot := instrument.orders.lots.get(order)) and lot.held):
         return
     approved = desk.memory.pending.pop(lot.approval, None)
-    if opening := desk.memory.open.get(holding.name) or (approved if lot.held == holding.held(lot.side) else None):
-        desk.memory.open[holding.name], opening.opened_at = opening, opening.opened_at or desk.now
-        opening.notional = max(opening.notional, abs(converted(holding.position.cost, desk.rate(holding))))
+    if opening := desk.memory.open.get(instrument.name) or (
+        approved if lot.held == instrument.held(lot.side) else None
+    ):
+        desk.memory.open[instrument.name], opening.opened_at = opening, opening.opened_at or desk.now
+        opening.notional = max(opening.notional, abs(converted(instrument.position.cost, desk.rate(instrument))))
 
 
-def close(desk: Desk, holding: Holding, side: int, pnl: Decimal) -> None:
+def close(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> None:
     """Add a finished round trip and its result to the memory of past trades."""
-    if (opening := desk.memory.open.pop(holding.name, None)) is None:
+    if (opening := desk.memory.open.pop(instrument.name, None)) is None:
         return
     trade = desk.emit(
         TradeClosed,
-        holding.name,
+        instrument.name,
         desk.cause,
-        instrument=holding.name,
+        instrument=instrument.name,
         number=desk.memory.closed.count + 1,
         side="long" if side > 0 else "short",
         proposal=opening.proposal,

@@ -9,7 +9,7 @@ Stops and cancels are sent at once. An exit or an entry is first returned to `st
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.orders import execution_reports
 from quorum.agents.orders.execution_reports import empty_lots as on_adjustment
 from quorum.agents.orders.execution_reports import record_end as on_order_end
@@ -40,16 +40,16 @@ __all__ = [
 
 def on_event(desk: Desk, event: Event) -> None:
     """Take the venue's acceptance of an order, or a corporate action that changes the quantities."""
-    holding = desk.holdings.get(event.key)
+    instrument = desk.instruments.get(event.key)
     match event:
-        case OrderAccepted() if holding:
-            execution_reports.record_acceptance(desk, holding, event.order)
-        case CorporateActionApplied() if holding:
+        case OrderAccepted() if instrument:
+            execution_reports.record_acceptance(desk, instrument, event.order)
+        case CorporateActionApplied() if instrument:
             if event.action == "split":
-                execution_reports.split_orders(holding, event)
-            execution_reports.empty_lots(holding)
+                execution_reports.split_orders(instrument, event)
+            execution_reports.empty_lots(instrument)
 
 
-def on_resume(holding: Holding) -> None:
+def on_resume(instrument: InstrumentState) -> None:
     """Forget the venue's refusals when an operator resumes the book, so that the orders are tried again at once."""
-    holding.orders.backoffs.clear()
+    instrument.orders.backoffs.clear()

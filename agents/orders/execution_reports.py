@@ -6,9 +6,9 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals.restating import split_trigger
-from quorum.agents.state.goals import Trigger
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.goals.conversions import split_level
+from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Backoff, Lot, Order, Refused
 from quorum.ledger.corporate_actions import new_level, new_lots
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
@@ -21,17 +21,17 @@ MAX_ENDED = 32
 LONGEST_BACKOFF_S, LONGEST_EXIT_BACKOFF_S = 3_600, 60
 
 
-def record_acceptance(desk: Desk, holding: Holding, id: str) -> None:
+def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
     """Note that the venue has taken a stop or a take-profit. The one that it replaces can then be canceled."""
-    if order := holding.orders.protective.get(id):
+    if order := instrument.orders.protective.get(id):
         order.is_accepted = True
-        if (lot := holding.orders.lots.get(order.protects)) and lot.held:
-            desk.touch(holding)
+        if (lot := instrument.orders.lots.get(order.protects)) and lot.held:
+            desk.mark_dirty(instrument)
 
 
-def record_end(desk: Desk, holding: Holding, id: str, reason: str) -> Order | None:
+def record_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
     """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before."""
-    orders = holding.orders
+    orders = instrument.orders
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
     if order is None:
         return None
@@ -47,49 +47,49 @@ def record_end(desk: Desk, holding: Holding, id: str, reason: str) -> Order | No
     # An end that the book did not expect is a refusal.
     is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
     is_priced_again = order.is_post_only and not order.terms.limit  # with the next bar
-    is_complete = reason == NO_CASH and holding.held(order.terms.side)  # its rest is not retried
-    if not (is_asked_for or is_priced_again or is_complete) and is_needed(holding, order):
-        _back_off(desk, holding, order)
+    is_complete = reason == NO_CASH and instrument.held(order.terms.side)  # its rest is not retried
+    if not (is_asked_for or is_priced_again or is_complete) and is_needed(instrument, order):
+        _back_off(desk, instrument, order)
 
     if not (order.protects and order.is_canceling):
-        desk.touch(holding)
+        desk.mark_dirty(instrument)
     return order
 
 
-def _back_off(desk: Desk, holding: Holding, refused: Order) -> None:
+def _back_off(desk: Desk, instrument: InstrumentState, refused: Order) -> None:
     """Set when a refused order may be sent again: first at once, and then after a wait that doubles each time."""
-    backoffs = holding.orders.backoffs
-    kind: Refused = "move" if holding.orders.has_sibling(refused) else refused.terms.role
+    backoffs = instrument.orders.backoffs
+    kind: Refused = "move" if instrument.orders.has_sibling(refused) else refused.terms.role
     last = backoffs.get(kind)
     if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:
         backoffs[kind] = Backoff(1, desk.seq, desk.now)
     elif refused.seq > last.seq:  # orders that were working together count as one refusal
         longest_s = LONGEST_EXIT_BACKOFF_S if kind == "exit" else LONGEST_BACKOFF_S
-        wait_s = min(2**last.count, longest_s)
+        wait_s = min(1 << last.count, longest_s)
         backoffs[kind] = Backoff(last.count + 1, desk.seq, desk.now + wait_s * NS_PER_S)
 
 
-def is_needed(holding: Holding, order: Order) -> bool:
+def is_needed(instrument: InstrumentState, order: Order) -> bool:
     """Return whether an order still had a purpose: it is an entry, or there is a position or an entry
     for it to close.
     """
     if order.protects:
-        lot = holding.orders.lots.get(order.protects)
-        return bool(lot and lot.held) or order.protects in holding.orders.working
-    return order.terms.role == "entry" or bool(holding.held(-order.terms.side))
+        lot = instrument.orders.lots.get(order.protects)
+        return bool(lot and lot.held) or order.protects in instrument.orders.working
+    return order.terms.role == "entry" or bool(instrument.held(-order.terms.side))
 
 
-def record_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None) -> None:
+def record_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
     """Take a booked fill from its order's open quantity, and track which entry (lot) each part of the position is from.
 
     `order` is None if the desk does not know it, as after a liquidation.
     """
     if order is None:
-        empty_lots(holding)
+        empty_lots(instrument)
         return
-    orders = holding.orders
+    orders = instrument.orders
     if order.terms.role == "entry":
-        _fill_lot(desk, holding, fill)
+        _fill_lot(desk, instrument, fill)
 
     order.open = max(order.open - fill.quantity, ZERO)
     order.has_filled = True
@@ -98,47 +98,48 @@ def record_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | 
         orders.working.pop(order.id, None)
         orders.protective.pop(order.id, None)
         desk.open_entries.pop(order.id, None)
-    empty_lots(holding, first=order.protects)
+    empty_lots(instrument, first=order.protects)
 
 
-def _fill_lot(desk: Desk, holding: Holding, fill: OrderFilled) -> None:
+def _fill_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> None:
     """Add an entry's fill to its lot, as far as it has opened a position and not closed one on the other side."""
-    lots = holding.orders.lots
+    lots = instrument.orders.lots
     if fill.order not in lots:  # it has filled after its end
-        _, ended_lot = holding.orders.ended[fill.order]
+        _, ended_lot = instrument.orders.ended[fill.order]
         if ended_lot:
             lots[fill.order] = replace(ended_lot)
     lot = lots[fill.order]
-    opened = min(fill.quantity, holding.held(lot.side))
+    opened = min(fill.quantity, instrument.held(lot.side))
     if not opened:
         return
 
     if not lot.held:  # the lots are kept in the order of their first fills, since the oldest is closed first
         lots[fill.order] = lots.pop(fill.order)
     lot.held += opened
-    _fix_levels(desk, holding, lot, fill)
+    if lot.stop or lot.take_profit:
+        _fix_levels(desk, instrument, lot, fill)
 
 
-def _fix_levels(desk: Desk, holding: Holding, lot: Lot, fill: OrderFilled) -> None:
+def _fix_levels(desk: Desk, instrument: InstrumentState, lot: Lot, fill: OrderFilled) -> None:
     """Turn the levels that count from an entry's first fill into prices, as the venue does."""
 
-    def fixed(level: Trigger | None, way: int) -> Trigger | None:
+    def fixed(level: PriceLevel | None, way: int) -> PriceLevel | None:
         if level is None or level.distance is None:
             return level
-        tick = holding.instrument.at(desk.now).tick_size
+        tick = instrument.spec.at(desk.now).tick_size
         distance = distance_of(fill.price, level.percent, tick) if level.percent else level.distance
-        return Trigger(plain(max(fill.price + way * distance, tick or FINEST_TICK)))
+        return PriceLevel(plain(max(fill.price + way * distance, tick or FINEST_TICK)))
 
     lot.stop, lot.take_profit = fixed(lot.stop, -lot.side), fixed(lot.take_profit, lot.side)
-    for order in holding.orders.protective.values():
+    for order in instrument.orders.protective.values():
         if order.protects == fill.order and order.level and order.level.distance:
             order.level = lot.stop if order.terms.role == "stop" else lot.take_profit
 
 
-def empty_lots(holding: Holding, first: str = "") -> None:
+def empty_lots(instrument: InstrumentState, first: str = "") -> None:
     """Reduce the quantities held per entry (the lots) to match a smaller position: lot `first`, and then the oldest."""
-    lots = holding.orders.lots
-    position = holding.position.quantity
+    lots = instrument.orders.lots
+    position = instrument.position.quantity
 
     # A lot on the other side than the position holds nothing.
     surplus: Decimal = -abs(position)
@@ -155,26 +156,26 @@ def empty_lots(holding: Holding, first: str = "") -> None:
         surplus -= taken
 
 
-def split_orders(holding: Holding, split: CorporateActionApplied) -> None:
+def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> None:
     """Adjust open orders and held lots for a split, as the executor does.
 
     A later fill in pre-split shares halts the book.
     """
-    orders = holding.orders
+    orders = instrument.orders
     orders.ended.clear()
     for order in (*orders.working.values(), *orders.protective.values()):
         terms, order.market_price = order.terms, order.market_price * split.factor
         order.open, order.level = (
             new_lots(order.open, split, opens=terms.role == "entry"),
-            split_trigger(order.level, split),
+            split_level(order.level, split),
         )
         order.terms = replace(
             terms,
             limit=new_level(terms.limit, split),
             trigger=new_level(terms.trigger, split),
-            stop=split_trigger(terms.stop, split),
-            take_profit=split_trigger(terms.take_profit, split),
+            stop=split_level(terms.stop, split),
+            take_profit=split_level(terms.take_profit, split),
         )
     for lot in orders.lots.values():
         lot.ordered, lot.held = new_lots(lot.ordered, split), new_lots(lot.held, split)
-        lot.stop, lot.take_profit = split_trigger(lot.stop, split), split_trigger(lot.take_profit, split)
+        lot.stop, lot.take_profit = split_level(lot.stop, split), split_level(lot.take_profit, split)

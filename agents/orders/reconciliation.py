@@ -9,100 +9,104 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.levels import protection_of
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.requests import cancel
 from quorum.agents.policy.rejections import DAY_IS_ENDING, VETOED
-from quorum.agents.state.orders import Order, Refused, Terms
+from quorum.agents.state.orders import Order, OrderTerms, Refused
 from quorum.ledger.money import ZERO
 
 NOT_WANTED = "the strategy no longer wants it"
 CANNOT_WAIT = "the trade no longer waits for the auction"
 
 
-def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
+def is_backing_off(desk: Desk, instrument: InstrumentState, kind: Refused) -> bool:
     """Return whether orders of this kind must wait after a rejection by the venue. If so, set a timer for the retry."""
-    backoff = holding.orders.backoffs.get(kind)
+    backoff = instrument.orders.backoffs.get(kind)
     if backoff is None or backoff.until <= desk.now:
         return False
-    desk.wake(backoff.until, holding)
+    desk.set_timer(backoff.until, instrument)
     return True
 
 
-def _leave_auctions(desk: Desk, holding: Holding) -> None:
+def _leave_auctions(desk: Desk, instrument: InstrumentState) -> None:
     """Cancel the orders that wait for an auction if the trade must now happen sooner, as after the kill switch."""
-    for order in holding.orders.working.values():
+    for order in instrument.orders.working.values():
         if order.held_until > desk.now:
-            place_from, _ = auctions.when_to_place(desk, holding)
+            place_from, _ = auctions.when_to_place(desk, instrument)
             if place_from < order.held_until:
-                cancel(desk, holding, order, CANNOT_WAIT)
+                cancel(desk, instrument, order, CANNOT_WAIT)
 
 
 # Exits
 
 
-def wanted_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
+def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
     """Return the exit orders that should be open with their quantities: one at the market, and the scale-outs."""
-    position = holding.position.quantity
+    position = instrument.position.quantity
     if not position:
         return {}
     side = 1 if position > ZERO else -1
     held = abs(position)
-    goal = holding.goal
-    ended_by = holding.trade.ended_by if holding.trade else None
+    goal = instrument.goal
+    ended_by = instrument.trade.ended_by if instrument.trade else None
 
     # Whatever the goal does not keep is closed at the market.
-    stays = goal.side == side and not ended_by and not desk.constrained(holding, "close")
-    kept = min(held, goal.most) if stays else ZERO
+    stays = goal.side == side and not ended_by and not desk.restriction_on(instrument, "close")
+    kept = min(held, goal.max_quantity) if stays else ZERO
     surplus = held - kept
 
     # A stop that has begun to fill closes its own part. A reversal does not rely on that, and sends its own exit.
     if ended_by not in (None, "target") and goal.side != -side:
-        surplus -= _being_stopped(holding)
-    wanted = {Terms("exit", -side): surplus} if surplus > ZERO else {}
+        surplus -= _being_stopped(instrument)
+    wanted = {OrderTerms("exit", -side): surplus} if surplus > ZERO else {}
 
     # Each scale-out sells down to the quantity that is to remain at its price.
-    for leg in goal.trims:
+    for leg in goal.scale_outs:
         if kept > leg.quantity:
-            terms = Terms("exit", -side, leg.limit)
+            terms = OrderTerms("exit", -side, leg.limit)
             wanted[terms] = wanted.get(terms, ZERO) + kept - leg.quantity
             kept = leg.quantity
     return wanted
 
 
-def _being_stopped(holding: Holding) -> Decimal:
+def _being_stopped(instrument: InstrumentState) -> Decimal:
     """Return what is held by the lots whose stop has begun to fill. Such a stop goes on as a market order."""
-    lots, orders = holding.orders.lots, holding.orders.protective.values()
+    lots, orders = instrument.orders.lots, instrument.orders.protective.values()
     stopped = [x.protects for x in orders if x.has_filled and not x.is_canceling and x.terms.role == "stop"]
     return sum((lot.held for entry, lot in lots.items() if entry in stopped), ZERO)
 
 
-def _exits_ahead_of_fills(holding: Holding) -> dict[Terms, Decimal]:
+def _exits_ahead_of_fills(instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
     """Return exits for the entries at the market. A daily bar shows their fills only when it is too late to leave."""
-    orders = (x for x in holding.orders.working.values() if not x.is_canceling)
-    return {Terms("exit", -x.terms.side): x.open for x in orders if x.terms == Terms("entry", x.terms.side)}
+    orders = (x for x in instrument.orders.working.values() if not x.is_canceling)
+    return {OrderTerms("exit", -x.terms.side): x.open for x in orders if x.terms == OrderTerms("entry", x.terms.side)}
 
 
-def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
+def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
     """Cancel the exit orders that are no longer wanted, and return those to place now.
 
     A partial exit waits until the cancels are confirmed. A full exit need not, because exits can only reduce a
     position.
     """
-    orders = holding.orders
-    missing = wanted_exits(desk, holding)
+    orders = instrument.orders
+    missing = wanted_exits(desk, instrument) if instrument.position.quantity else {}
     if not (missing or orders.working):
         return missing
     if orders.working:
-        _leave_auctions(desk, holding)
-    position = holding.position.quantity
-    if not position and DAY_IS_ENDING in holding.constraints and (holding.reach(1) or holding.reach(-1)):
-        return _exits_ahead_of_fills(holding)
+        _leave_auctions(desk, instrument)
+    position = instrument.position.quantity
+    if (
+        not position
+        and DAY_IS_ENDING in instrument.restrictions
+        and (instrument.held_or_ordered(1) or instrument.held_or_ordered(-1))
+    ):
+        return _exits_ahead_of_fills(instrument)
 
     # A working exit stays if it is not larger than wanted. One that closes everything may be, as it can only reduce.
-    at_market = Terms("exit", -1 if position > ZERO else 1)
+    at_market = OrderTerms("exit", -1 if position > ZERO else 1)
     closes_all = missing.get(at_market) == abs(position)
     is_canceling = False
     for order in orders.working.values():
@@ -112,66 +116,66 @@ def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
         if fits and not order.is_canceling and order.terms in missing:
             missing[order.terms] -= order.open
         else:
-            cancel(desk, holding, order, NOT_WANTED if position else "position closed")
+            cancel(desk, instrument, order, NOT_WANTED if position else "position closed")
             is_canceling = True
 
-    if (is_canceling and not closes_all) or (orders.backoffs and is_backing_off(desk, holding, "exit")):
+    if (is_canceling and not closes_all) or (orders.backoffs and is_backing_off(desk, instrument, "exit")):
         return {}
 
     # Less than one lot is sent only as the last of a position.
-    lot = holding.instrument.lot_size
+    lot = instrument.spec.lot_size
     return {terms: left for terms, left in missing.items() if left >= lot or (closes_all and left > ZERO)}
 
 
 # Entries
 
 
-def missing_entries(holding: Holding) -> tuple[list[Missing], list[Order]]:
+def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], list[Order]]:
     """Return the entry orders that are wanted but not open, and those that are open but no longer wanted.
 
     In a ladder, each order is for the difference from the step below. A step that is not yet approved is listed even if
     its quantity is zero, because sizing it again may change that.
     """
-    goal = holding.goal
-    is_ending = holding.trade is not None and holding.trade.ended_by is not None
-    wanted: list[Missing] = []
+    goal = instrument.goal
+    is_ending = instrument.trade is not None and instrument.trade.ended_by is not None
+    wanted: list[OrderIntent] = []
     reached: dict[int, Decimal] = {}  # by side, the position once the entries listed so far have filled
     for leg in goal.entries:
         side = leg.side
-        held = holding.held(side)
+        held = instrument.held(side)
         below = reached.get(side, held)
 
         # A position does not grow while it is being reduced. A ladder does not go on until a reversal has opened it.
-        is_reducing = held and (side != goal.side or held > goal.most or is_ending)
-        is_behind_reversal = side in reached and holding.held(-side)
-        is_reached = leg.is_firm and leg.quantity <= below
+        is_reducing = held and (side != goal.side or held > goal.max_quantity or is_ending)
+        is_behind_reversal = side in reached and instrument.held(-side)
+        is_reached = leg.is_approved and leg.quantity <= below
         if is_reducing or is_behind_reversal or is_reached:
             continue
 
-        stop, take_profit = protection_of(holding, leg)
-        if leg is goal.now:
-            terms = Terms("entry", side)
+        stop, take_profit = protection_of(instrument, leg)
+        if leg is goal.market_leg:
+            terms = OrderTerms("entry", side)
         else:
-            terms = Terms("entry", side, leg.limit, leg.trigger, stop, take_profit)
+            terms = OrderTerms("entry", side, leg.limit, leg.trigger, stop, take_profit)
         reached[side] = max(leg.quantity, below)
-        wanted.append(Missing(holding, leg, terms, reached[side] - below, stop, take_profit))
+        wanted.append(OrderIntent(instrument, leg, terms, reached[side] - below, stop, take_profit))
 
     # Each working entry takes its quantity from the list, or else is unwanted.
     unwanted = []
-    for order in holding.orders.working.values():
-        if order.terms.role == "entry" and not _serves(holding, order, wanted):
+    for order in instrument.orders.working.values():
+        if order.terms.role == "entry" and not _serves(instrument, order, wanted):
             unwanted.append(order)  # noqa: PERF401 - `_serves` changes `wanted`
     return wanted, unwanted
 
 
-def _serves(holding: Holding, order: Order, wanted: list[Missing]) -> bool:
+def _serves(instrument: InstrumentState, order: Order, wanted: list[OrderIntent]) -> bool:
     """Return whether a working order serves one of the wanted entries. If so, take its quantity from that entry."""
     if order.is_canceling:
         return False
     for entry in wanted:
         # An entry that has begun to fill goes on whatever its levels are, because its stop then follows the position's.
         goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
-        if not ((goes_on or entry.terms == order.terms) and _has_fitting_size(holding, order, entry)):
+        if not ((goes_on or entry.terms == order.terms) and _has_fitting_size(instrument, order, entry)):
             continue
 
         # What a market order leaves missing is entered only once that order has ended.
@@ -182,100 +186,108 @@ def _serves(holding: Holding, order: Order, wanted: list[Missing]) -> bool:
     return False
 
 
-def _has_fitting_size(holding: Holding, order: Order, entry: Missing) -> bool:
+def _has_fitting_size(instrument: InstrumentState, order: Order, entry: OrderIntent) -> bool:
     """Return whether an order may stay. One that waits for a price is replaced if its leg is sized anew.
 
     A second order for the difference would have a stop and a minimum fee of its own. Only a roll enters in parts.
     """
     is_waiting = (order.terms.limit or order.terms.trigger) and not order.has_filled
-    if is_waiting and not (entry.leg.is_firm or (holding.trade and holding.trade.rolled)):
+    if is_waiting and not (entry.leg.is_approved or (instrument.trade and instrument.trade.rolled)):
         return order.open == entry.quantity
     return order.open <= entry.quantity
 
 
-def awaits_own_exit(holding: Holding) -> bool:
+def awaits_own_exit(instrument: InstrumentState) -> bool:
     """Return whether an entry waits for the close of a position on its own side, which the strategy has left."""
-    trade = holding.trade
-    return trade is not None and trade.ended_by == "target" and any(x.side == trade.side for x in holding.goal.adds)
+    trade = instrument.trade
+    return (
+        trade is not None
+        and trade.ended_by == "target"
+        and any(x.side == trade.side for x in instrument.goal.resting_entries)
+    )
 
 
-def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
+def reconcile_entries(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
     """Cancel the entry orders that are no longer wanted or allowed, and return the entries to send to the risk checks.
 
     None are returned while a cancel is pending, or while the book waits to retry after a rejection by the venue.
     """
-    orders = holding.orders
-    missing, unwanted = missing_entries(holding)
+    orders = instrument.orders
+    missing, unwanted = missing_entries(instrument)
     if not (missing or orders.working):
         return missing
     for order in unwanted:
-        cancel(desk, holding, order, desk.constrained(holding, "close") or NOT_WANTED)
+        cancel(desk, instrument, order, desk.restriction_on(instrument, "close") or NOT_WANTED)
     if orders.working or orders.backoffs:
-        _cancel_barred_entries(desk, holding)
+        _cancel_barred_entries(desk, instrument)
 
     # The old order and its successor must never both fill.
     is_canceling = orders.working and any(order.is_canceling for order in orders.working.values())
-    is_refused = orders.backoffs and any(is_backing_off(desk, holding, role) for role in ("entry", "exit", "stop"))
-    if is_canceling or is_refused or auctions.is_superseded(holding):
+    is_refused = orders.backoffs and any(is_backing_off(desk, instrument, role) for role in ("entry", "exit", "stop"))
+    if is_canceling or is_refused or auctions.is_superseded(instrument):
         return []
-    return [entry for entry in missing if _has_vote(desk, holding, entry)] if desk.has_voters else missing
+    return [entry for entry in missing if _has_vote(desk, instrument, entry)] if desk.has_voters else missing
 
 
-def _cancel_barred_entries(desk: Desk, holding: Holding) -> None:
+def _cancel_barred_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Cancel the working entries that a restriction or the vote forbids, or that would be left without a stop."""
-    barred = desk.constrained(holding, "stop", "close")
-    if holding.orders.backoffs and is_backing_off(desk, holding, "stop"):
+    barred = desk.restriction_on(instrument, "stop", "close")
+    if instrument.orders.backoffs and is_backing_off(desk, instrument, "stop"):
         barred = "the venue refuses stops"
-    for order in holding.orders.working.values():
+    for order in instrument.orders.working.values():
         if order.terms.role != "entry":
             continue
         if barred:
-            cancel(desk, holding, order, barred)
-        elif desk.has_voters and votes.vetoes(desk, holding, order.terms.side):
-            cancel(desk, holding, order, VETOED)
+            cancel(desk, instrument, order, barred)
+        elif desk.has_voters and votes.vetoes(desk, instrument, order.terms.side):
+            cancel(desk, instrument, order, VETOED)
 
 
-def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
+def _has_vote(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> bool:
     """Return whether the vote allows an entry now. If not, arrange to look again when that may have changed."""
     # A market order would fill before a veto could cancel it, so it waits for a vote that is about to come.
-    if entry.leg is holding.goal.now:
-        if asked_at := votes.question_before_open(desk, holding):
-            desk.wake(asked_at, holding)  # not postponed, or a portfolio's entries elsewhere would miss their open
+    if entry.leg is instrument.goal.market_leg:
+        if asked_at := votes.question_before_open(desk, instrument):
+            desk.set_timer(
+                asked_at, instrument
+            )  # not postponed, or a portfolio's entries elsewhere would miss their open
             return False
-        if until := votes.awaited_until(desk, holding):
-            desk.postpone(holding)
-            desk.wake(until, holding)
+        if until := votes.awaited_until(desk, instrument):
+            desk.postpone(instrument)
+            desk.set_timer(until, instrument)
             return False
 
-    if votes.allows_entry(desk, holding, entry.leg.side):
+    if votes.allows_entry(desk, instrument, entry.leg.side):
         return True
     if desk.book.strategy.mode == "advisory":  # the veto ends when the vote expires
-        desk.wake(holding.signal.vote_ends_at, holding)
+        desk.set_timer(instrument.signal.vote_ends_at, instrument)
     return False
 
 
 # After a fill
 
 
-def is_at_rest(desk: Desk, holding: Holding) -> bool:
+def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a decision on an instrument would change nothing, so that its last fill needs no clock event.
 
     That is so if a plain goal is reached, or will be by the entry that is still working. In doubt, the answer is no.
     """
-    goal = holding.goal
-    orders = holding.orders
+    goal = instrument.goal
+    orders = instrument.orders
     has_other_entries = not desk.open_entries.keys() <= orders.working.keys()
     if desk.needs_regular_ticks or desk.watches_losses or desk.exits or desk.scheduled or has_other_entries:
         return False
 
-    has_levels = orders.protective or goal.levels or goal.adds or goal.trims
-    is_restricted = holding.constraints or desk.breakers.constraints or holding.doubted_fills or holding.wait
-    is_special = goal.author != "strategy" or holding.instrument.expiry or holding.is_routed
+    has_levels = orders.protective or goal.levels or goal.resting_entries or goal.scale_outs
+    is_restricted = (
+        instrument.restrictions or desk.breakers.restrictions or instrument.doubted_fills or instrument.held_back
+    )
+    is_special = goal.source != "strategy" or instrument.spec.expiry or instrument.is_routed
     if has_levels or is_restricted or is_special:
         return False
 
     # A working exit has either filled in part, or is no longer wanted.
-    if any(order.terms.role == "exit" for order in orders.working.values()) or wanted_exits(desk, holding):
+    if any(order.terms.role == "exit" for order in orders.working.values()) or wanted_exits(desk, instrument):
         return False
-    missing, unwanted = missing_entries(holding)
+    missing, unwanted = missing_entries(instrument)
     return not (missing or unwanted)

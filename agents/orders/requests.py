@@ -2,62 +2,62 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions, following
 from quorum.agents.ingestion.indicators import measured_atr
-from quorum.agents.intents import Missing
-from quorum.agents.state.goals import Trigger
-from quorum.agents.state.orders import Lot, Order, Terms
+from quorum.agents.intents import OrderIntent
+from quorum.agents.state.goals import PriceLevel
+from quorum.agents.state.orders import Lot, Order, OrderTerms
 from quorum.ledger.money import distance_on_tick, level_on_tick
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequested, OrderRole
 
 
-def place_entry(desk: Desk, entry: Missing, approval: TradeApproved) -> None:
+def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None:
     """Emit the order request for an approved entry and for its stop and take-profit, and track them as open orders."""
-    holding = entry.holding
-    request = _request_entry(desk, holding, approval)
-    holding.orders.working[request.id] = Order(
+    instrument = entry.instrument
+    request = _request_entry(desk, instrument, approval)
+    instrument.orders.working[request.id] = Order(
         id=request.id,
         terms=entry.terms,
         open=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
         expires_at=approval.expires_at,
-        market_price=float(entry.limit or holding.market.price),
+        market_price=float(entry.limit or instrument.market.price),
         is_post_only=request.post_only,
         held_until=request.place_from if request.auction else 0,
     )
-    holding.orders.lots[request.id] = _lot_of(desk, entry, approval)
+    instrument.orders.lots[request.id] = _lot_of(desk, entry, approval)
     desk.open_entries[request.id] = None
-    desk.activate(holding)
+    desk.activate(instrument)
 
     # The stop and the take-profit go into the log before their entry, so the executor never sees it without them.
     desk.events.pop()
-    if holding.goal.timing:
-        auctions.point_out_missed_close(desk, holding, request)
+    if instrument.goal.timing:
+        auctions.point_out_missed_close(desk, instrument, request)
     if entry.stop:
-        place_protection(desk, holding, request.id, "stop", entry.stop)
+        place_protection(desk, instrument, request.id, "stop", entry.stop)
     if entry.take_profit:
-        place_protection(desk, holding, request.id, "take_profit", entry.take_profit)
+        place_protection(desk, instrument, request.id, "take_profit", entry.take_profit)
     desk.events.append(request)
 
 
-def _request_entry(desk: Desk, holding: Holding, approval: TradeApproved) -> OrderRequested:
+def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> OrderRequested:
     """Emit the order that an approval allows. A price collar turns a market order into a limit order."""
     limit = approval.limit_price or approval.collar_price
     order_type = "limit" if limit else "market"
     if approval.trigger_price:
         order_type = "stop"
     rests = bool(approval.limit_price and not approval.trigger_price)
-    place_from, auction = auctions.when_to_place(desk, holding)
+    place_from, auction = auctions.when_to_place(desk, instrument)
 
     return desk.emit(
         OrderRequested,
-        holding.name,
+        instrument.name,
         approval.id,
-        instrument=holding.name,
+        instrument=instrument.name,
         side=approval.side,
         order_type=order_type,
         quantity=approval.quantity,
@@ -69,35 +69,35 @@ def _request_entry(desk: Desk, holding: Holding, approval: TradeApproved) -> Ord
         max_cost=approval.max_cost,
         place_from=place_from,
         auction=auction,
-        on_news=_may_know_more(desk, holding),
+        on_news=_may_know_more(desk, instrument),
         place_by=approval.place_by,
         expires_at=approval.expires_at,
         post_only=rests and desk.book.execution.style == "post_only",
     )
 
 
-def _lot_of(desk: Desk, entry: Missing, approval: TradeApproved) -> Lot:
+def _lot_of(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
     """Return the still empty part of the position that an approved entry will open."""
-    holding = entry.holding
+    instrument = entry.instrument
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
     lot = Lot(entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
 
     # A stop that follows ticks is moved by the venue, so it must know its distance from the start.
     if following.follows_ticks(desk):
-        levels = holding.goal.levels if entry.leg is holding.goal.now else entry.leg.levels
+        levels = instrument.goal.levels if entry.leg is instrument.goal.market_leg else entry.leg.levels
         trail_pct = levels.trail_pct if levels else None
-        lot.trails = following.trails_of(desk, holding, trail_pct, measured_atr(desk, holding))
+        lot.trails = following.trails_of(desk, instrument, trail_pct, measured_atr(desk, instrument))
     return lot
 
 
-def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApproved) -> None:
+def place_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, approval: TradeApproved) -> None:
     """Request an order that can only reduce the position."""
-    place_from, auction = auctions.when_to_place(desk, holding)
+    place_from, auction = auctions.when_to_place(desk, instrument)
     request = desk.emit(
         OrderRequested,
-        holding.name,
+        instrument.name,
         approval.id,
-        instrument=holding.name,
+        instrument=instrument.name,
         side=approval.side,
         order_type="limit" if terms.limit else "market",
         quantity=approval.quantity,
@@ -107,29 +107,29 @@ def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApprov
         reduce_only=True,
         place_from=place_from,
         auction=auction,
-        on_news=_may_know_more(desk, holding),
+        on_news=_may_know_more(desk, instrument),
         exit_kind=approval.exit_kind,
     )
 
-    holding.orders.working[request.id] = Order(
+    instrument.orders.working[request.id] = Order(
         id=request.id,
         terms=terms,
         open=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
-        market_price=holding.market.price,
+        market_price=instrument.market.price,
         held_until=place_from if auction else 0,
     )
-    if holding.goal.timing:
-        auctions.point_out_missed_close(desk, holding, request)
+    if instrument.goal.timing:
+        auctions.point_out_missed_close(desk, instrument, request)
 
 
 def place_protection(
     desk: Desk,
-    holding: Holding,
+    instrument: InstrumentState,
     entry: str,
     role: OrderRole,
-    level: Trigger,
+    level: PriceLevel,
     kind: ExitKind | None = None,
     replaces: str = "",
 ) -> None:
@@ -138,21 +138,21 @@ def place_protection(
     `entry` is the id of the entry order that it protects, and `replaces` is the id of the order that it supersedes.
     `kind` says which setting or rule has set the level; it is None for the level that was approved with the entry.
     """
-    lot = holding.orders.lots[entry]
+    lot = instrument.orders.lots[entry]
     price = level.price
     distance = None if level.percent else level.distance
 
     # The venue may have changed its tick size since the level was set. It is then rounded away from the market.
-    tick = holding.instrument.at(desk.now).tick_size
+    tick = instrument.spec.at(desk.now).tick_size
     if tick and (price or distance or tick) % tick:
         distance = distance_on_tick(distance, tick)
         price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
 
     request = desk.emit(
         OrderRequested,
-        holding.name,
+        instrument.name,
         desk.cause if kind else lot.approval,
-        instrument=holding.name,
+        instrument=instrument.name,
         side="sell" if lot.side > 0 else "buy",
         order_type="stop" if role == "stop" else "take_profit",
         quantity=lot.ordered,
@@ -167,9 +167,9 @@ def place_protection(
         exit_kind=kind,
         trails=lot.trails if role == "stop" else (),
     )
-    holding.orders.protective[request.id] = Order(
+    instrument.orders.protective[request.id] = Order(
         id=request.id,
-        terms=Terms(role, -lot.side),
+        terms=OrderTerms(role, -lot.side),
         open=lot.ordered,
         seq=desk.seq,
         placed_at=desk.now,
@@ -179,27 +179,29 @@ def place_protection(
     )
 
 
-def cancel(desk: Desk, holding: Holding, order: Order, reason: str) -> None:
+def cancel(desk: Desk, instrument: InstrumentState, order: Order, reason: str) -> None:
     """Ask the executor to cancel an order, unless that was already requested. The order may still fill meanwhile."""
     if not order.is_canceling:
         order.is_canceling = True
-        desk.emit(CancelRequested, holding.name, desk.cause, instrument=holding.name, order=order.id, reason=reason)
+        desk.emit(
+            CancelRequested, instrument.name, desk.cause, instrument=instrument.name, order=order.id, reason=reason
+        )
 
 
-def cancel_entries(desk: Desk, holding: Holding, reason: str) -> None:
+def cancel_entries(desk: Desk, instrument: InstrumentState, reason: str) -> None:
     """Cancel an instrument's entry orders. Any that are still wanted go through the risk checks again afterwards."""
-    for order in holding.orders.working.values():
+    for order in instrument.orders.working.values():
         if order.terms.role == "entry":
-            cancel(desk, holding, order, reason)
+            cancel(desk, instrument, order, reason)
 
 
-def _may_know_more(desk: Desk, holding: Holding) -> bool:
+def _may_know_more(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an order may rest on something newer than the last price: news, a person, or another program.
 
     A simulated venue does not fill such an order at a price from before that knowledge.
     """
     book = desk.book
-    if holding.goal.request or book.strategy.rule == "external":
+    if instrument.goal.request or book.strategy.rule == "external":
         return True
     if not desk.texts.tones:
         return False
@@ -211,5 +213,5 @@ def _may_know_more(desk: Desk, holding: Holding) -> bool:
         return True
 
     # The voters may have answered a question that news has set off.
-    asked_at = desk.voting.questions.news_asked_at.get(holding.lead.name, 0)
+    asked_at = desk.voting.questions.news_asked_at.get(instrument.lead.name, 0)
     return desk.now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN

@@ -10,11 +10,11 @@ An entry goes through `screen` (halts and lessons), `check` (the table in `check
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.risk import permits
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.risk import approvals
+from quorum.agents.risk.approvals import drop_unused_check
 from quorum.agents.risk.decisions import approve_exit
 from quorum.agents.risk.entries import approve, check, log_increases, screen
-from quorum.agents.risk.permits import drop_unused_check
 from quorum.agents.risk.reviews import allows_wider_stop, oversized, scale_weights
 from quorum.agents.risk.routing import route
 from quorum.schemas.base import Event
@@ -43,34 +43,34 @@ __all__ = [
 
 def on_event(desk: Desk, event: Event) -> None:
     """Take the answer of the user's risk checks, or a corporate action that makes the pending questions obsolete."""
-    holding = desk.holdings.get(event.key)
+    instrument = desk.instruments.get(event.key)
     match event:
-        case EntryChecked() if holding:
-            permits.record_check(desk, holding, event)
-        case CorporateActionApplied() if holding and event.action != "dividend":
-            permits.end_all(desk, holding, "the position has changed since")
+        case EntryChecked() if instrument:
+            approvals.record_check(desk, instrument, event)
+        case CorporateActionApplied() if instrument and event.action != "dividend":
+            approvals.end_all(desk, instrument, "the position has changed since")
 
 
-def on_decision(desk: Desk, holding: Holding) -> None:
+def on_decision(desk: Desk, instrument: InstrumentState) -> None:
     """End an instrument's pending approvals that have timed out, or whose entries are no longer wanted."""
-    pending = holding.permits
+    pending = instrument.pending
     if pending.confirmations or pending.checks or pending.manual:
-        permits.pass_time(desk, holding)
+        approvals.end_obsolete(desk, instrument)
 
 
-def end_wait(desk: Desk, holding: Holding) -> None:
+def end_wait(desk: Desk, instrument: InstrumentState) -> None:
     """Forget why an instrument's entries were held back, now that it lacks none. A postponed one still waits."""
-    if holding.name not in desk.postponed:
-        holding.wait = None
+    if instrument.name not in desk.postponed:
+        instrument.held_back = None
 
 
 def on_settings(desk: Desk) -> None:
     """Stop waiting for the user's risk file, which the new settings may have replaced."""
-    desk.approvals.checking = None
+    desk.approval_counts.checking = None
 
 
-def on_instrument_settings(desk: Desk, holding: Holding, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """End an instrument's pending approvals, so that nothing is approved on the old terms."""
-    permits.end_all(desk, holding, "new settings")
+    approvals.end_all(desk, instrument, "new settings")
     if old.features.bar_s != desk.bar_s:  # a wait counts bars
-        holding.wait = None
+        instrument.held_back = None

@@ -10,18 +10,18 @@ from __future__ import annotations
 from decimal import Decimal
 from math import fsum
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals.sizer import kept
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.ledger.money import ZERO, exact
 
 FULLY_INVESTED = 1.000001
 """Largest sum of weights that asks for no loan. Weights that are meant to add up to 1 seldom do so exactly."""
 
 
-def divide(desk: Desk, entries: list[Missing]) -> None:
+def divide(desk: Desk, entries: list[OrderIntent]) -> None:
     """Set each purchase's `max_cost`. Simultaneous purchases divide the cash in proportion to their notionals."""
-    purchases = [entry for entry in entries if entry.terms.side > 0 and _is_paid(desk, entry.holding)]
+    purchases = [entry for entry in entries if entry.terms.side > 0 and _is_paid(desk, entry.instrument)]
     if not purchases or is_loan_wanted(desk):
         return
 
@@ -29,9 +29,9 @@ def divide(desk: Desk, entries: list[Missing]) -> None:
     cash = expected_cash(desk)
     for entry in entries:
         if entry.terms.side < 0 and not (entry.terms.limit or entry.terms.trigger):
-            cash -= _expected_cost(desk, entry.holding, -entry.quantity, entry.leg.price)
+            cash -= _expected_cost(desk, entry.instrument, -entry.quantity, entry.leg.price)
 
-    notionals = [entry.quantity * desk.unit(entry.holding, entry.leg.price) for entry in purchases]
+    notionals = [entry.quantity * desk.unit(entry.instrument, entry.leg.price) for entry in purchases]
     total = sum(notionals, ZERO)
     for entry, notional in zip(purchases, notionals, strict=True):
         entry.max_cost = max(cash, ZERO) * notional / total if total > ZERO else ZERO
@@ -44,15 +44,15 @@ def is_loan_wanted(desk: Desk) -> bool:
     """
     if desk.limits.min_cash_pct is not None:
         return False
-    return fsum(_wanted_share(desk, holding) for holding in desk.listed if _is_spot(holding)) > FULLY_INVESTED
+    return fsum(_wanted_share(desk, instrument) for instrument in desk.listed if _is_spot(instrument)) > FULLY_INVESTED
 
 
-def _wanted_share(desk: Desk, holding: Holding) -> float:
+def _wanted_share(desk: Desk, instrument: InstrumentState) -> float:
     """Return the largest long position that an instrument's goal calls for, as a share of equity."""
-    goal = holding.goal
+    goal = instrument.goal
     sizes = [leg.size for leg in goal.entries if leg.side > 0]
-    if goal.side > 0 and goal.now is None:
-        sizes.append(kept(holding, 1).size)
+    if goal.side > 0 and goal.market_leg is None:
+        sizes.append(kept(instrument, 1).size)
     size = max(sizes, default=0.0)
     return size if goal.unit == "weight" else size * desk.order_pct() / 100
 
@@ -64,32 +64,34 @@ def expected_cash(desk: Desk) -> Decimal:
     """
     cash = desk.cash()
     for name in desk.active:
-        holding = desk.holdings[name]
-        if not _is_spot(holding):
-            cash += desk.value(holding)
+        instrument = desk.instruments[name]
+        if not _is_spot(instrument):
+            cash += desk.value(instrument)
             continue
-        for order in holding.orders.working.values():
+        for order in instrument.orders.working.values():
             terms = order.terms
             level = terms.limit or terms.trigger
             is_purchase = terms.role == "entry" and terms.side > 0
             if not order.is_canceling and (is_purchase or not level):
-                cash -= _expected_cost(desk, holding, terms.side * order.open, level or exact(holding.market.price))
+                cash -= _expected_cost(
+                    desk, instrument, terms.side * order.open, level or exact(instrument.market.price)
+                )
     return cash
 
 
-def _expected_cost(desk: Desk, holding: Holding, quantity: Decimal, price: Decimal) -> Decimal:
+def _expected_cost(desk: Desk, instrument: InstrumentState, quantity: Decimal, price: Decimal) -> Decimal:
     """Return what a signed quantity costs with fees and slippage, in the book's currency; negative for a sale."""
-    if not _is_spot(holding):
+    if not _is_spot(instrument):
         return ZERO
-    notional = quantity * desk.unit(holding, price)
-    costs = desk.fee(holding, 1 if quantity > ZERO else -1) + exact(desk.book.venue.slippage_bps) / 10_000
+    notional = quantity * desk.unit(instrument, price)
+    costs = desk.fee(instrument, 1 if quantity > ZERO else -1) + exact(desk.book.venue.slippage_bps) / 10_000
     return notional + abs(notional) * costs
 
 
-def _is_paid(desk: Desk, holding: Holding) -> bool:
+def _is_paid(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a purchase is paid from the cash. With `foreign_cash: borrow`, a foreign one is always a loan."""
-    return _is_spot(holding) and (desk.rates.exchanges or holding.index not in desk.rates.foreign)
+    return _is_spot(instrument) and (desk.rates.exchanges or instrument.index not in desk.rates.foreign)
 
 
-def _is_spot(holding: Holding) -> bool:
-    return holding.instrument.kind == "spot"
+def _is_spot(instrument: InstrumentState) -> bool:
+    return instrument.spec.kind == "spot"

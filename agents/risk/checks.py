@@ -10,11 +10,11 @@ from typing import NamedTuple, cast
 from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals.levels import price_of
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import Denial, Reason
-from quorum.agents.state.orders import Terms
+from quorum.agents.state.orders import OrderTerms
 from quorum.ledger import margin
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
 from quorum.ledger.rates import MAX_RATE_AGE_NS
@@ -28,29 +28,31 @@ Reading = tuple[bool, object, object]
 FAILED: Reading = False, "", ""
 
 
-class Check(NamedTuple):
+class PreTradeCheck(NamedTuple):
     """A pass-or-fail check on an entry."""
 
     reason: Reason
     """The reason that its rejections give."""
     limit: str
     """The name of its limit. If that is a setting, an empty value turns the check off."""
-    measure: Callable[[Desk, Holding, Missing], Reading | None]
+    measure: Callable[[Desk, InstrumentState, OrderIntent], Reading | None]
 
 
-def halted(desk: Desk, holding: Holding) -> Denial | None:
+def halted(desk: Desk, instrument: InstrumentState) -> Denial | None:
     """Return a denial if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
-    if not (name := desk.constrained(holding, "stop", "close")):
+    if not (name := desk.restriction_on(instrument, "stop", "close")):
         return None
-    own = (desk.breakers.constraints | holding.constraints).get(name)
+    own = (desk.breakers.restrictions | instrument.restrictions).get(name)
     is_breaker = own is None or own.source == "breaker"
     return Denial("breaker", name) if is_breaker else Denial(cast("Reason", name))
 
 
-def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, passed: list[Checked]) -> Denial | None:
+def apply(
+    table: list[PreTradeCheck], desk: Desk, instrument: InstrumentState, entry: OrderIntent, passed: list[Checked]
+) -> Denial | None:
     """Run pre-trade checks in order, and return a denial for the first that fails. Add the others to `passed`."""
     for check in table:
-        reading = check.measure(desk, holding, entry)
+        reading = check.measure(desk, instrument, entry)
         if reading is None:
             continue
         is_passed, limit_value, value = reading
@@ -60,12 +62,12 @@ def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, pass
     return None
 
 
-def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tuple[Checked, ...]:
+def failures(desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial) -> tuple[Checked, ...]:
     """Return the check that rejected an entry (`denial`), followed by all other pre-trade checks that it would fail."""
     denials = [denial]
-    if holding.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
+    if instrument.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
         for check in desk.derived(single_checks) + desk.derived(count_checks):
-            other = apply([check], desk, holding, entry, [])
+            other = apply([check], desk, instrument, entry, [])
             if other and other not in denials:
                 denials.append(other)
 
@@ -77,38 +79,38 @@ def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tu
     )
 
 
-def _loss(name: str, desk: Desk, _: Holding, __: Missing) -> Reading:
+def _loss(name: str, desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
     """Measure a loss. Whether it is too large is for its breaker to say, which sees every price."""
-    opened = desk.breakers.constraints.get(name)
+    opened = desk.breakers.restrictions.get(name)
     is_halted = opened is not None and opened.response in ("stop", "close")
     return not is_halted, f"{desk.book.breakers.limit(name):g}", f"{loss_pct_of(desk, name):.4f}"
 
 
-def _restricted(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
-    return FAILED if holding.instrument.is_among(desk.limits.restricted) else None
+def _restricted(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
+    return FAILED if instrument.spec.is_among(desk.limits.restricted) else None
 
 
-def _short_sale(_: Desk, holding: Holding, entry: Missing) -> Reading | None:
-    return FAILED if entry.terms.side < 0 and not holding.instrument.shortable else None
+def _short_sale(_: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
+    return FAILED if entry.terms.side < 0 and not instrument.spec.shortable else None
 
 
-def _hours(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
-    hours = holding.entry_hours
+def _hours(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
+    hours = instrument.entry_hours
     if not hours or hours.closes_at(desk.now):
         return None
     minutes = -((desk.now - hours.next_open(desk.now)) // NS_PER_MIN)  # rounded up
     return False, "", f"opens in {minutes} min"
 
 
-def _tick(desk: Desk, holding: Holding, _: Missing) -> Reading:
-    least = holding.instrument.at(desk.now).tick_size or FINEST_TICK
-    return holding.market.price >= float(least), least, holding.market.price
+def _tick(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading:
+    least = instrument.spec.at(desk.now).tick_size or FINEST_TICK
+    return instrument.market.price >= float(least), least, instrument.market.price
 
 
-def _price_age(desk: Desk, holding: Holding, _: Missing) -> Reading:
+def _price_age(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading:
     """Check that the last price is recent enough, in seconds of trading time."""
-    market = holding.market
-    clock = holding.clock
+    market = instrument.market
+    clock = instrument.clock
     most_s = desk.limits.max_price_age_s
 
     # The limit allows for the wait between bars, but not for a bar that arrives late. That one gets `LATE_BAR_S`, and
@@ -123,23 +125,25 @@ def _price_age(desk: Desk, holding: Holding, _: Missing) -> Reading:
     return age_s <= most_s, most_s, age_s
 
 
-def _exchange_rate(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
+def _exchange_rate(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
     oldest = desk.now - MAX_RATE_AGE_NS - desk.bar_s * NS_PER_S
-    for index, _is_inverse in desk.rates.legs.get(desk.rates.currency(holding.index), ()):
+    for index, _is_inverse in desk.rates.legs.get(desk.rates.currency(instrument.index), ()):
         if desk.listed[index].market.priced_at < oldest:
             return False, "", desk.listed[index].name
     return None
 
 
-def _from_last(desk: Desk, holding: Holding, entry: Missing) -> Reading:
-    return _collar(desk, holding, entry, exact(holding.market.price), desk.exact["collar_last_bps"])
+def _from_last(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading:
+    return _collar(desk, instrument, entry, exact(instrument.market.price), desk.exact["collar_last_bps"])
 
 
-def _from_mid(desk: Desk, holding: Holding, entry: Missing) -> Reading:
-    return _collar(desk, holding, entry, _mid(desk, holding), desk.exact["collar_mid_bps"])
+def _from_mid(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading:
+    return _collar(desk, instrument, entry, _mid(desk, instrument), desk.exact["collar_mid_bps"])
 
 
-def _collar(desk: Desk, holding: Holding, entry: Missing, reference: Decimal, most_bps: Decimal) -> Reading:
+def _collar(
+    desk: Desk, instrument: InstrumentState, entry: OrderIntent, reference: Decimal, most_bps: Decimal
+) -> Reading:
     """Check that an order's price is within `most_bps` basis points of a reference price."""
     if not reference:
         return False, figure(most_bps), "no fresh quote"
@@ -148,8 +152,8 @@ def _collar(desk: Desk, holding: Holding, entry: Missing, reference: Decimal, mo
         reference = _when_traded(terms, reference)
 
     # The order's price is its limit, else the quote that it would hit, else the last price.
-    market_price = exact(holding.market.price)
-    if quote := _fresh_quote(desk, holding):
+    market_price = exact(instrument.market.price)
+    if quote := _fresh_quote(desk, instrument):
         bid, ask = quote
         market_price = ask if terms.side > 0 else bid
     price = terms.limit or entry.limit or market_price
@@ -158,71 +162,71 @@ def _collar(desk: Desk, holding: Holding, entry: Missing, reference: Decimal, mo
     return bps <= most_bps, figure(most_bps), figure(bps)
 
 
-def _fresh_quote(desk: Desk, holding: Holding) -> list[Decimal]:
+def _fresh_quote(desk: Desk, instrument: InstrumentState) -> list[Decimal]:
     """Return the last bid and ask, or an empty list if there are none or they are too old."""
-    if holding.market.quote is None:
+    if instrument.market.quote is None:
         return []
-    _, _, _, quoted_at, _, (bid, ask, *_), _ = holding.market.quote
-    is_fresh = holding.clock.age(quoted_at, desk.now) <= desk.limits.max_price_age_s * NS_PER_S
+    _, _, _, quoted_at, _, (bid, ask, *_), _ = instrument.market.quote
+    is_fresh = instrument.clock.age(quoted_at, desk.now) <= desk.limits.max_price_age_s * NS_PER_S
     return [exact(bid), exact(ask)] if is_fresh else []
 
 
-def _mid(desk: Desk, holding: Holding) -> Decimal:
-    return sum(_fresh_quote(desk, holding), ZERO) / 2
+def _mid(desk: Desk, instrument: InstrumentState) -> Decimal:
+    return sum(_fresh_quote(desk, instrument), ZERO) / 2
 
 
-def _when_traded(terms: Terms, reference: Decimal) -> Decimal:
+def _when_traded(terms: OrderTerms, reference: Decimal) -> Decimal:
     """Return a collar's reference as it will be when an entry trades. For a stop entry, that is its trigger."""
     if not terms.trigger:
         return reference
     return max(reference, terms.trigger) if terms.side > 0 else min(reference, terms.trigger)
 
 
-def collar_price(desk: Desk, holding: Holding, terms: Terms) -> Decimal | None:
+def collar_price(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> Decimal | None:
     """Return the worst price that the price collars allow for an order; None without collars, or if the venue cannot
     apply them.
     """
     limits, side = desk.limits, terms.side
     if not (limits.collar_last_bps or limits.collar_mid_bps):
         return None
-    account = desk.book.accounts.get(venue_of(holding.name))
+    account = desk.book.accounts.get(venue_of(instrument.name))
     if account and account.kind == "metatrader":  # it refuses a limit that would trade at once
         return None
 
     # Of two collars the narrower one counts, rounded to a tick inside it.
-    collars = (exact(holding.market.price), limits.collar_last_bps), (_mid(desk, holding), limits.collar_mid_bps)
+    collars = (exact(instrument.market.price), limits.collar_last_bps), (_mid(desk, instrument), limits.collar_mid_bps)
     edges = [moved_by_bps(_when_traded(terms, reference), side * bps) for reference, bps in collars if bps]
     nearest = min(edges) if side > 0 else max(edges)
-    return level_on_tick(nearest, holding.instrument.at(desk.now).tick_size, -side)
+    return level_on_tick(nearest, instrument.spec.at(desk.now).tick_size, -side)
 
 
-def _stop(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+def _stop(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Refuse an entry whose price is already at or beyond its stop."""
     stop = entry.stop and entry.stop.price
     price = entry.limit or entry.leg.price
     return (False, stop, price) if stop and entry.leg.side * (price - stop) <= ZERO else None
 
 
-def _stop_distance(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+def _stop_distance(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Refuse a long entry whose stop would lie at or below zero."""
     distance, leg = entry.stop and entry.stop.distance, entry.leg
     return (False, figure(leg.price), figure(distance)) if distance and leg.side > 0 and distance >= leg.price else None
 
 
-def _take_profit(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+def _take_profit(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Refuse an entry whose price is already beyond its take-profit."""
     profit, leg = entry.take_profit and entry.take_profit.price, entry.leg
     return (False, profit, leg.price) if profit and leg.side * (profit - leg.price) < ZERO else None
 
 
-def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
+def _reward(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Check an entry against `min_reward_to_risk`. A roll has passed that in the contract before."""
-    if holding.trade and holding.trade.rolled:
+    if instrument.trade and instrument.trade.rolled:
         return None
     leg = entry.leg
     stop = price_of(entry.stop, leg.price, -leg.side)
     profit = price_of(entry.take_profit, leg.price, leg.side)
-    is_passed, least, ratio = reward_to_risk(desk, holding, leg.price, stop, profit)
+    is_passed, least, ratio = reward_to_risk(desk, instrument, leg.price, stop, profit)
 
     # Levels that are exactly the strategy's own were not rounded, so they get no allowance for rounding.
     stated = leg.levels
@@ -232,78 +236,81 @@ def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
 
 
 def reward_to_risk(
-    desk: Desk, holding: Holding, price: Decimal, stop: Decimal | None, profit: Decimal | None
+    desk: Desk, instrument: InstrumentState, price: Decimal, stop: Decimal | None, profit: Decimal | None
 ) -> Reading:
     """Check an entry's reward-to-risk ratio: the distance to its take-profit divided by the distance to its stop.
 
     An entry does not fail merely because those prices were rounded to a tick.
     """
-    least, tick = desk.exact["min_reward_to_risk"], price_step(price, holding.instrument.tick_size)
+    least, tick = desk.exact["min_reward_to_risk"], price_step(price, instrument.spec.tick_size)
     if stop is None or profit is None:
         return not least, figure(least), "no stop" if stop is None else "no take-profit"
     reward, risk = abs(profit - price), abs(price - stop)
     return reward + tick > least * (risk - tick), figure(least), figure(reward / (risk or tick))
 
 
-def _isolated_distance(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
+def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
-    instrument, side, price = holding.instrument, entry.terms.side, exact(holding.market.price)
-    if instrument.kind == "spot" or instrument.margin_mode == "cross":
+    spec, side, price = instrument.spec, entry.terms.side, exact(instrument.market.price)
+    if spec.kind == "spot" or spec.margin_mode == "cross":
         return None
-    parts = [margin.Holding(instrument, Decimal(side), side * price * instrument.multiplier, price)]
-    if holding.held(side):
-        parts.append(margin.Holding(instrument, holding.position.quantity, holding.position.cost, price))
+    parts = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
+    if instrument.held(side):
+        parts.append(margin.MarkedPosition(spec, instrument.position.quantity, instrument.position.cost, price))
     move = min(side * (price - margin.price_after(part, margin.cushion(part, ZERO, ()))) for part in parts)
     least = desk.exact["min_liquidation_distance_pct"]
     return move * 100 / price >= least, figure(least), figure(move * 100 / price)
 
 
-def _orders_today(desk: Desk, _: Holding, __: Missing) -> Reading:
-    count, most = desk.approvals.count if desk.now < desk.approvals.day_end else 0, desk.exact["max_orders_per_day"]
+def _orders_today(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
+    count, most = (
+        desk.approval_counts.count if desk.now < desk.approval_counts.day_end else 0,
+        desk.exact["max_orders_per_day"],
+    )
     return count < most, most, count
 
 
-def _open_orders(desk: Desk, _: Holding, __: Missing) -> Reading:
+def _open_orders(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
     count, most = len(desk.open_entries), desk.exact["max_open_orders"]
     return count < most, most, count
 
 
-CHECKS: tuple[Check, ...] = (
-    Check("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
-    Check("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
-    Check("restricted", "restricted", _restricted),
-    Check("not shortable", "", _short_sale),
-    Check("the venue is closed", "hours", _hours),
-    Check("stale price", "max_price_age_s", _price_age),
-    Check("price below one tick", "tick_size", _tick),
-    Check("no exchange rate", "", _exchange_rate),
-    Check("outside the price collar", "collar_last_bps", _from_last),
-    Check("outside the price collar", "collar_mid_bps", _from_mid),
-    Check("the price has passed the stop", "stop_price", _stop),
-    Check("the stop is too wide", "stop_distance", _stop_distance),
-    Check("the price has passed the take-profit", "take_profit_price", _take_profit),
-    Check("too little reward for the risk", "min_reward_to_risk", _reward),
-    Check("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
+CHECKS: tuple[PreTradeCheck, ...] = (
+    PreTradeCheck("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
+    PreTradeCheck("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
+    PreTradeCheck("restricted", "restricted", _restricted),
+    PreTradeCheck("not shortable", "", _short_sale),
+    PreTradeCheck("the venue is closed", "hours", _hours),
+    PreTradeCheck("stale price", "max_price_age_s", _price_age),
+    PreTradeCheck("price below one tick", "tick_size", _tick),
+    PreTradeCheck("no exchange rate", "", _exchange_rate),
+    PreTradeCheck("outside the price collar", "collar_last_bps", _from_last),
+    PreTradeCheck("outside the price collar", "collar_mid_bps", _from_mid),
+    PreTradeCheck("the price has passed the stop", "stop_price", _stop),
+    PreTradeCheck("the stop is too wide", "stop_distance", _stop_distance),
+    PreTradeCheck("the price has passed the take-profit", "take_profit_price", _take_profit),
+    PreTradeCheck("too little reward for the risk", "min_reward_to_risk", _reward),
+    PreTradeCheck("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
 )
-"""The checks of one entry on its own, in order. An entry that fails one asks for no room."""
-COUNTS: tuple[Check, ...] = (
-    Check("too many orders", "max_orders_per_day", _orders_today),
-    Check("too many open orders", "max_open_orders", _open_orders),
+"""The checks of one entry on its own, in order. An entry that fails one asks for no headroom."""
+COUNTS: tuple[PreTradeCheck, ...] = (
+    PreTradeCheck("too many orders", "max_orders_per_day", _orders_today),
+    PreTradeCheck("too many open orders", "max_open_orders", _open_orders),
 )
 """The checks that count entries. They are applied last, as each is approved."""
 
 
-def single_checks(desk: Desk) -> list[Check]:
+def single_checks(desk: Desk) -> list[PreTradeCheck]:
     """Return the rows of `CHECKS` that the book's settings turn on."""
     return _turned_on(desk, CHECKS)
 
 
-def count_checks(desk: Desk) -> list[Check]:
+def count_checks(desk: Desk) -> list[PreTradeCheck]:
     """Return the rows of `COUNTS` that the book's settings turn on."""
     return _turned_on(desk, COUNTS)
 
 
-def _turned_on(desk: Desk, table: tuple[Check, ...]) -> list[Check]:
+def _turned_on(desk: Desk, table: tuple[PreTradeCheck, ...]) -> list[PreTradeCheck]:
     """Leave out the checks whose setting is empty. A check without a setting is always on."""
     settings = asdict(desk.book.breakers) | asdict(desk.limits)
     return [check for check in table if settings.get(check.limit, True) not in (None, (), {})]

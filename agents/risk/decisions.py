@@ -7,17 +7,17 @@ from decimal import ROUND_UP, Decimal
 from msgspec.structs import asdict, replace
 
 from quorum.agents.breakers.timetable import flat_span
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions, styles, votes
 from quorum.agents.goals.progress import drop_leg
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
 from quorum.agents.policy.sizing import before_close, fill_timeout_s
 from quorum.agents.risk.checks import collar_price, failures
-from quorum.agents.state.goals import Reason, Trigger
-from quorum.agents.state.orders import Terms
-from quorum.agents.state.risk import Wait
+from quorum.agents.state.goals import PriceLevel, StatedReason
+from quorum.agents.state.orders import OrderTerms
+from quorum.agents.state.risk import HeldBack
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import COST_STEP, FINEST_TICK, exact, plain
 from quorum.schemas.base import NS_PER_S, venue_of
@@ -26,84 +26,86 @@ from quorum.schemas.events.execution import ExitKind
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS
 from quorum.schemas.zones import utc_minute
 
-_NO_LEVEL = Trigger()
+_NO_LEVEL = PriceLevel()
 
 
-def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[Reason, ExitKind | None]:
+def _why_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> tuple[StatedReason, ExitKind | None]:
     """Return what has caused an exit, and its kind. The kind is None for a plain close."""
-    trade = holding.trade
+    trade = instrument.trade
     ended_by = trade.ended_by if trade else None
-    restriction = desk.constrained(holding, "close")
+    restriction = desk.restriction_on(instrument, "close")
     if restriction or ended_by == "long only":
-        return Reason(f"the position must be closed: {restriction or 'not shortable'}"), None
+        return StatedReason(f"the position must be closed: {restriction or 'not shortable'}"), None
     if terms.limit:
-        return holding.goal.reason, "limit_exit"
+        return instrument.goal.reason, "limit_exit"
     if ended_by in (None, "target"):
-        return _why_unwanted(holding, -terms.side)
+        return _why_unwanted(instrument, -terms.side)
 
-    if trade and trade.managed and trade.managed.exit_kind and ended_by == "exit":
-        return Reason(trade.managed.reason), trade.managed.exit_kind
+    if trade and trade.exit_state and trade.exit_state.exit_kind and ended_by == "exit":
+        return StatedReason(trade.exit_state.reason), trade.exit_state.exit_kind
     if ended_by == "time limit":
-        return Reason("its time is up"), "time_exit"
-    return Reason("the rest of its position was stopped or closed"), "early_exit"
+        return StatedReason("its time is up"), "time_exit"
+    return StatedReason("the rest of its position was stopped or closed"), "early_exit"
 
 
-def _why_unwanted(holding: Holding, side: int) -> tuple[Reason, ExitKind | None]:
+def _why_unwanted(instrument: InstrumentState, side: int) -> tuple[StatedReason, ExitKind | None]:
     """Return why the strategy, the vote or an operator wants less of a position on this side, and the kind of exit."""
-    goal = holding.goal
-    trade = holding.trade
-    is_partial = goal.side == side and goal.most and not (trade and trade.ended_by)
+    goal = instrument.goal
+    trade = instrument.trade
+    is_partial = goal.side == side and goal.max_quantity and not (trade and trade.ended_by)
 
     # The goal may have changed again since the position was left.
     reason = goal.reason
     if trade and trade.left_for and not (is_partial or goal.request):
         reason = trade.left_for
-    elif not goal.side and holding.ending.side == side and holding.ending.at >= reason.given_at:
-        reason = Reason("its entry has filled after the signal ended")
+    elif not goal.side and instrument.ending.side == side and instrument.ending.at >= reason.given_at:
+        reason = StatedReason("its entry has filled after the signal ended")
     if not reason.text:
-        reason = Reason("a smaller position is wanted" if is_partial else "no target wants the position")
+        reason = StatedReason("a smaller position is wanted" if is_partial else "no target wants the position")
 
     if not is_partial:
         return reason, None
     return reason, "rebalance" if goal.unit == "weight" else "scale_out"
 
 
-def _why_entry(desk: Desk, holding: Holding) -> str:
+def _why_entry(desk: Desk, instrument: InstrumentState) -> str:
     """Return the target and the vote behind an entry in words. The one that has set the entry off comes first."""
-    goal = holding.goal
-    vote = votes.vote_on(desk, holding)
-    if vote is None or goal.request or goal.author == "vote":
-        return _dated(holding, goal.reason)
+    goal = instrument.goal
+    vote = votes.vote_on(desk, instrument) if desk.has_voters else None
+    if vote is None or goal.request or goal.source == "vote":
+        return _dated(instrument, goal.reason)
 
     reasons = [goal.reason, votes.reason_of(vote)]
     if desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at:
         reasons.reverse()
-    return "; ".join(_dated(holding, each) for each in reasons if each.text)[:MAX_NOTE_CHARS]
+    return "; ".join(_dated(instrument, each) for each in reasons if each.text)[:MAX_NOTE_CHARS]
 
 
-def _dated(holding: Holding, reason: Reason) -> str:
+def _dated(instrument: InstrumentState, reason: StatedReason) -> str:
     """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
-    if not reason.text or not 0 < reason.given_at < holding.lead.market.closed_at:
+    if not reason.text or not 0 < reason.given_at < instrument.lead.market.closed_at:
         return reason.text
     when = f" (as of {utc_minute(reason.given_at)})"
     return reason.text[: MAX_NOTE_CHARS - len(when)] + when
 
 
-def _vote_id(desk: Desk, holding: Holding) -> str:
+def _vote_id(desk: Desk, instrument: InstrumentState) -> str:
     """Return the id of the vote behind an entry, on its instrument or on all weights; empty if there is none."""
-    if holding.goal.request:
+    if instrument.goal.request:
         return ""
-    if vote := votes.vote_on(desk, holding):
+    if vote := votes.vote_on(desk, instrument):
         return vote.id
-    return holding.signal.stated.vote if holding.signal.stated else ""
+    return instrument.signal.stated.vote if instrument.signal.stated else ""
 
 
-def propose_exit(desk: Desk, holding: Holding, terms: Terms, *, needs_confirmation: bool = False) -> TradeProposed:
+def propose_exit(
+    desk: Desk, instrument: InstrumentState, terms: OrderTerms, *, needs_confirmation: bool = False
+) -> TradeProposed:
     """Emit and return the `TradeProposed` for an order that reduces or closes a position, with the reason for it."""
-    goal = holding.goal
-    name = holding.name
-    reason, kind = _why_exit(desk, holding, terms)
-    is_forced = desk.constrained(holding, "close")
+    goal = instrument.goal
+    name = instrument.name
+    reason, kind = _why_exit(desk, instrument, terms)
+    is_forced = desk.restriction_on(instrument, "close")
     return desk.emit(
         TradeProposed,
         name,
@@ -112,19 +114,19 @@ def propose_exit(desk: Desk, holding: Holding, terms: Terms, *, needs_confirmati
         mode=desk.book.strategy.mode,
         target="flat",
         conviction=1.0,
-        price=holding.market.price or float(FINEST_TICK),
-        reason=_dated(holding, reason),
+        price=instrument.market.price or float(FINEST_TICK),
+        reason=_dated(instrument, reason),
         exit_kind=kind,
-        weight=None if is_forced else _weight(holding),
+        weight=None if is_forced else _weight(instrument),
         consensus=reason.vote,
         request="" if is_forced or kind else goal.request,
         needs_confirmation=needs_confirmation,
     )
 
 
-def approve_exit(desk: Desk, holding: Holding, terms: Terms, quantity: Decimal) -> TradeApproved:
+def approve_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, quantity: Decimal) -> TradeApproved:
     """Approve an exit. No limit ever holds one back."""
-    proposal, name = propose_exit(desk, holding, terms), holding.name
+    proposal, name = propose_exit(desk, instrument, terms), instrument.name
     return desk.emit(
         TradeApproved,
         name,
@@ -141,25 +143,25 @@ def approve_exit(desk: Desk, holding: Holding, terms: Terms, quantity: Decimal) 
     )
 
 
-def _weight(holding: Holding) -> float | None:
+def _weight(instrument: InstrumentState) -> float | None:
     """Return the signed portfolio weight that an instrument's goal asks for, or None if the goal is not a weight."""
-    goal = holding.goal
+    goal = instrument.goal
     if goal.unit != "weight":
         return None
-    return goal.now.side * goal.now.size if goal.now else 0.0
+    return goal.market_leg.side * goal.market_leg.size if goal.market_leg else 0.0
 
 
-def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation: bool = False) -> str:
+def propose(desk: Desk, instrument: InstrumentState, entry: OrderIntent, *, needs_confirmation: bool = False) -> str:
     """Log the proposal of an entry, and return its id.
 
     An entry that waited for confirmation keeps its first proposal.
     """
     if entry.proposal:
         return entry.proposal
-    goal, trade, terms, name = holding.goal, holding.trade, entry.terms, holding.name
-    reason = _why_entry(desk, holding)
-    vote = votes.backing(desk, holding, terms.side) if holding.signal.vote else None
-    adds = holding.reach(terms.side)
+    goal, trade, terms, name = instrument.goal, instrument.trade, entry.terms, instrument.name
+    reason = _why_entry(desk, instrument)
+    vote = votes.backing(desk, instrument, terms.side) if instrument.signal.vote else None
+    adds = instrument.held_or_ordered(terms.side)
     if trade and trade.rolled and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
     proposal = desk.emit(
@@ -169,28 +171,28 @@ def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation:
         instrument=name,
         mode=desk.book.strategy.mode,
         target="long" if terms.side > 0 else "short",
-        conviction=votes.conviction(desk, holding, terms.side),
+        conviction=votes.conviction(desk, instrument, terms.side),
         confidence=vote.confidence if vote and vote.size_hint is not None else None,
-        price=holding.market.price or float(FINEST_TICK),
+        price=instrument.market.price or float(FINEST_TICK),
         reason=reason,
         limit_price=terms.limit and float(terms.limit),
         trigger_price=terms.trigger and float(terms.trigger),
         adds=bool(adds),
-        weight=_weight(holding),
-        consensus=_vote_id(desk, holding),
+        weight=_weight(instrument),
+        consensus=_vote_id(desk, instrument),
         request=goal.request,
         needs_confirmation=needs_confirmation,
     )
     if desk.keeps_trades and not adds:
-        trades.show_recalled(desk, holding, terms.side, proposal.id)
+        trades.show_recalled(desk, instrument, terms.side, proposal.id)
     entry.proposal = proposal.id
     return proposal.id
 
 
 def approve_entry(
     desk: Desk,
-    holding: Holding,
-    entry: Missing,
+    instrument: InstrumentState,
+    entry: OrderIntent,
     quantity: Decimal,
     max_notional: Decimal,
     clamps: list[Clamp],
@@ -201,26 +203,26 @@ def approve_entry(
     `max_notional` caps the position's value at the fill price, in the book's currency. `clamps` are the cuts that led
     to the quantity, and `checks` are the limits that it has passed.
     """
-    proposal = propose(desk, holding, entry)
+    proposal = propose(desk, instrument, entry)
     _count_order(desk)
 
     terms = entry.terms
     stop = entry.stop or _NO_LEVEL
     profit = entry.take_profit or _NO_LEVEL
-    collar = collar_price(desk, holding, terms)
-    place_from, _ = auctions.when_to_place(desk, holding)
+    collar = collar_price(desk, instrument, terms)
+    place_from, _ = auctions.when_to_place(desk, instrument)
     sent_at = place_from or desk.now
-    max_cost = None if entry.max_cost is None else _in_quote_currency(desk, holding, entry.max_cost)
+    max_cost = None if entry.max_cost is None else _in_quote_currency(desk, instrument, entry.max_cost)
 
     approval = desk.emit(
         TradeApproved,
-        holding.name,
+        instrument.name,
         proposal,
-        instrument=holding.name,
+        instrument=instrument.name,
         proposal=proposal,
         side="buy" if terms.side > 0 else "sell",
         quantity=plain(quantity),
-        price=plain(exact(holding.market.price)),
+        price=plain(exact(instrument.market.price)),
         reduce_only=False,
         clamps=tuple(clamps),
         checks=tuple(checks) if desk.limits.log_checks else (),
@@ -233,73 +235,75 @@ def approve_entry(
         limit_price=terms.limit or entry.limit,
         style=desk.book.execution.style if entry.limit else "",
         routes=entry.routes,
-        request=holding.goal.request,
+        request=instrument.goal.request,
         trigger_price=terms.trigger,
         collar_price=collar,
-        adds_to=plain(holding.reach(terms.side)) or None,
-        max_notional=_bound_at_venue(desk, holding, max_notional),
+        adds_to=plain(instrument.held_or_ordered(terms.side)) or None,
+        max_notional=_bound_at_venue(desk, instrument, max_notional),
         max_cost=max_cost,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
         expires_at=_expiry(desk, entry, sent_at, has_collar=bool(collar)),
     )
     if desk.keeps_trades:
-        trades.note_approval(desk, holding, approval)
+        trades.note_approval(desk, instrument, approval)
     return approval
 
 
 def _count_order(desk: Desk) -> None:
     """Count an approved entry towards the limit on orders per day."""
-    counts = desk.approvals
+    counts = desk.approval_counts
     if desk.now >= counts.day_end:
         counts.day_end = desk.day_end()
         counts.count = 0
     counts.count += 1
 
 
-def _expiry(desk: Desk, entry: Missing, sent_at: int, *, has_collar: bool) -> int:
+def _expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: bool) -> int:
     """Return when the venue must end an entry's order, in ns; 0 if it stays open for as long as it is wanted."""
-    holding = entry.holding
+    instrument = entry.instrument
 
     # A market order that has become a limit order expires, to be retried at a newer price. The venue ends it, so that
     # it does not outlast a desk that has crashed.
     expires_at = NEVER
     if entry.limit:
-        expires_at = holding.clock.after(desk.now, styles.lifetime_s(desk) * NS_PER_S)
+        expires_at = instrument.clock.after(desk.now, styles.lifetime_s(desk) * NS_PER_S)
     elif has_collar and not (entry.terms.limit or entry.terms.trigger):
-        expires_at = holding.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
+        expires_at = instrument.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
 
     # No entry may fill once the book must be flat for the night, or outside its trading hours.
-    closes_at, _ = flat_span(desk, holding)
-    if holding.entry_hours:
-        closes_at = min(closes_at, holding.entry_hours.closes_at(desk.now))
-    expires_at = before_close(min(expires_at, holding.goal.lapses_at), closes_at)
+    closes_at, _ = flat_span(desk, instrument)
+    if instrument.entry_hours:
+        closes_at = min(closes_at, instrument.entry_hours.closes_at(desk.now))
+    expires_at = before_close(min(expires_at, instrument.goal.lapses_at), closes_at)
     return expires_at if expires_at < LATEST_NS else 0
 
 
-def _bound_at_venue(desk: Desk, holding: Holding, max_notional: Decimal) -> Decimal | None:
+def _bound_at_venue(desk: Desk, instrument: InstrumentState, max_notional: Decimal) -> Decimal | None:
     """Convert the cap on a position's value to the instrument's own currency. Return None if nothing caps it."""
     if max_notional.is_infinite():
         # Real executors derive the highest price of a purchase from it, so they get the account's own cap.
-        account = desk.book.accounts.get(venue_of(holding.name))
+        account = desk.book.accounts.get(venue_of(instrument.name))
         if account is None:
             return None
         max_notional = account.max_position_notional
-    if holding.index in desk.rates.foreign:
-        max_notional /= desk.rate(holding)
+    if instrument.index in desk.rates.foreign:
+        max_notional /= desk.rate(instrument)
     return plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None
 
 
-def _in_quote_currency(desk: Desk, holding: Holding, cash: Decimal) -> Decimal:
+def _in_quote_currency(desk: Desk, instrument: InstrumentState, cash: Decimal) -> Decimal:
     """Convert a share of the cash to the quote currency. It is rounded up to keep the last lot, and is never 0."""
-    return plain(max((cash / desk.rate(holding)).quantize(COST_STEP, ROUND_UP), COST_STEP))
+    return plain(max((cash / desk.rate(instrument)).quantize(COST_STEP, ROUND_UP), COST_STEP))
 
 
-def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier: Wait | None) -> None:
+def reject(
+    desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial, earlier: HeldBack | None
+) -> None:
     """Hold back an entry, and arrange for it to be checked again once its reason may have passed.
 
     `earlier` is why the instrument was held back at the decision before, if it was.
     """
-    goal = holding.goal
+    goal = instrument.goal
     side = entry.terms.side
     when = proposed_again(denial.reason)
     is_final = goal.request and when is not When.EXIT  # a manual trade is tried once
@@ -308,70 +312,74 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
     logs_from = 0
     if earlier and earlier.cause == goal.cause:
         logs_from = earlier.reasons.get(denial.reason, 0)
-    if holding.market.bars >= logs_from or entry.proposal or is_final:
-        logs_from = holding.market.bars + retry_bars(desk.bar_s)
-        log_rejected_entry(desk, holding, entry, denial)
-        holding.permits.confirmations = [x for x in holding.permits.confirmations if x.proposal != entry.proposal]
+    if instrument.market.bars >= logs_from or entry.proposal or is_final:
+        logs_from = instrument.market.bars + retry_bars(desk.bar_s)
+        log_rejected_entry(desk, instrument, entry, denial)
+        instrument.pending.confirmations = [x for x in instrument.pending.confirmations if x.proposal != entry.proposal]
 
     # Some reasons end a new position's signal for good.
     first_leg = next((leg for leg in goal.entries if leg.side == side), None)
-    opens_position = entry.leg is first_leg and not holding.reach(side)
+    opens_position = entry.leg is first_leg and not instrument.held_or_ordered(side)
     if is_final or (when is When.NEW_SIGNAL and opens_position):
         has_passed_level = denial.limit in ("stop_price", "take_profit_price")
-        drop_leg(desk, holding, entry.leg, "passed" if has_passed_level else "refused")
+        drop_leg(desk, instrument, entry.leg, "passed" if has_passed_level else "refused")
         return
 
-    holding.wait = holding.wait or Wait(goal.cause)
-    holding.wait.reasons[denial.reason] = logs_from
+    instrument.held_back = instrument.held_back or HeldBack(goal.cause)
+    instrument.held_back.reasons[denial.reason] = logs_from
     if when is When.EXIT:
-        holding.wait.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
-    _plan_retry(desk, holding, denial, holding.wait)
+        instrument.held_back.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
+    _plan_retry(desk, instrument, denial, instrument.held_back)
 
 
-def _plan_retry(desk: Desk, holding: Holding, denial: Denial, wait: Wait) -> None:
+def _plan_retry(desk: Desk, instrument: InstrumentState, denial: Denial, wait: HeldBack) -> None:
     """Ask for a decision at the first time, price or bar at which the reason for a denial may have passed."""
     when = proposed_again(denial.reason)
     if when is When.EXIT:
-        desk.wake(patience_ends(desk, holding, wait.for_exits_since), holding)
+        desk.set_timer(patience_ends(desk, instrument, wait.for_exits_since), instrument)
     elif denial.reason == "stale price":
-        holding.watch_next_price()
-    elif denial.limit == "hours" and holding.entry_hours:
-        desk.wake(holding.entry_hours.next_open(desk.now), holding)
+        instrument.watch_next_price()
+    elif denial.limit == "hours" and instrument.entry_hours:
+        desk.set_timer(instrument.entry_hours.next_open(desk.now), instrument)
     elif when is When.LATER:
-        holding.watch_close(wait.reasons[denial.reason])
+        instrument.watch_close(wait.reasons[denial.reason])
     elif when is not When.EVENT:
-        holding.watch_next_close()
+        instrument.watch_next_close()
 
     if when in (When.EXIT, When.LATER):
-        desk.wait_for_headroom(holding)
+        desk.wait_for_headroom(instrument)
 
 
-def log_rejected_entry(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> None:
+def log_rejected_entry(desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial) -> None:
     """Emit an entry's proposal and its rejection."""
     if desk.limits.log_checks:
-        denial = replace(denial, checks=failures(desk, holding, entry, denial))
-    proposal = propose(desk, holding, entry)
-    log_rejection(desk, holding, proposal, denial, holding.goal.request, holding.reach(entry.terms.side))
+        denial = replace(denial, checks=failures(desk, instrument, entry, denial))
+    proposal = propose(desk, instrument, entry)
+    log_rejection(
+        desk, instrument, proposal, denial, instrument.goal.request, instrument.held_or_ordered(entry.terms.side)
+    )
 
 
-def log_rejection(desk: Desk, holding: Holding, proposal: str, denial: Denial, request: str, adds_to: Decimal) -> None:
+def log_rejection(
+    desk: Desk, instrument: InstrumentState, proposal: str, denial: Denial, request: str, adds_to: Decimal
+) -> None:
     """Emit the `TradeRejected` for the proposal with the id `proposal`.
 
     `request` is the id of the operator's request if it is a manual trade. `adds_to` is the quantity that the entry
     would have added to, or 0 for a new position.
     """
-    name, why = holding.name, asdict(denial)
+    name, why = instrument.name, asdict(denial)
     desk.emit(
         TradeRejected, name, proposal, instrument=name, proposal=proposal, adds=bool(adds_to), request=request, **why
     )
 
 
-def patience_ends(desk: Desk, holding: Holding, since: int) -> int:
+def patience_ends(desk: Desk, instrument: InstrumentState, since: int) -> int:
     """Return when an entry stops waiting for other positions to close, and is cut to what the risk limits allow now."""
-    return holding.clock.after(since, EXIT_BARS * desk.bar_s * NS_PER_S)
+    return instrument.clock.after(since, EXIT_BARS * desk.bar_s * NS_PER_S)
 
 
 def awaits_exits(desk: Desk) -> bool:
     """Return whether any entry is waiting for other positions to close, to free headroom under the risk limits."""
-    waits = (desk.holdings[name].wait for name in desk.waiting)
+    waits = (desk.instruments[name].held_back for name in desk.waiting)
     return any(wait.for_exits_since for wait in waits if wait)

@@ -7,17 +7,17 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import styles
 from quorum.agents.goals.progress import settle_for
 from quorum.agents.goals.sizer import is_too_small
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import recall
 from quorum.agents.policy.rejections import WAITING_FOR_EXITS, Denial
-from quorum.agents.risk import cash, checks, decisions, permits
+from quorum.agents.risk import approvals, cash, checks, decisions
+from quorum.agents.risk.headroom import ApprovedSize, Asks, Bound, Headroom
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of
-from quorum.agents.risk.room import Asks, Bound, Cut, Room
-from quorum.agents.state.risk import Wait
+from quorum.agents.state.risk import HeldBack
 from quorum.ledger.money import UNLIMITED, ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
 from quorum.schemas.events.decisions import Checked, Clamp, Route, TradeApproved
 from quorum.schemas.events.weights import IncreasesProposed
@@ -37,36 +37,38 @@ class Screening(Struct, gc=False):
     """That of the first entry. `passed` and `routes` apply only to the entries on this side."""
     passed: list[Checked]
     routes: tuple[Route, ...]
-    held_back: Wait | None
+    held_back: HeldBack | None
     """Why the instrument was held back at the decision before."""
 
 
-def log_increases(desk: Desk, intents: dict[Holding, list[Missing]]) -> None:
+def log_increases(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]]) -> None:
     """Log the increases of a rebalance together, before any of them is checked. A rule's entries have no such event."""
     if next(iter(intents)).goal.unit != "weight":
         return
     firsts = (own[0] for own in intents.values())
-    quantities = {first.holding.name: plain(first.quantity * first.terms.side) for first in firsts}
+    quantities = {first.instrument.name: plain(first.quantity * first.terms.side) for first in firsts}
     desk.emit(IncreasesProposed, desk.book.name, desk.cause, quantities=quantities)
 
 
-def screen(desk: Desk, holding: Holding, first: Missing) -> Screening:
+def screen(desk: Desk, instrument: InstrumentState, first: OrderIntent) -> Screening:
     """Run the checks that need no size on an instrument's first entry: restrictions, and the book's past trades."""
-    screening = Screening(checks.halted(desk, holding), first.leg.side, [], first.routes, holding.wait)
-    holding.wait = None
+    screening = Screening(checks.halted(desk, instrument), first.leg.side, [], first.routes, instrument.held_back)
+    instrument.held_back = None
 
     # Past trades go before a halt, or a signal would get a second chance behind a reason that passes with time.
-    if desk.keeps_trades and _is_new_signal(holding, first):
-        screening.denial = recall.judge(desk, holding, first.leg.side, screening.passed) or screening.denial
+    if desk.keeps_trades and _is_new_signal(instrument, first):
+        screening.denial = recall.check_entry(desk, instrument, first.leg.side, screening.passed) or screening.denial
     return screening
 
 
-def check(desk: Desk, holding: Holding, entries: list[Missing], screening: Screening) -> list[Missing]:
+def check(
+    desk: Desk, instrument: InstrumentState, entries: list[OrderIntent], screening: Screening
+) -> list[OrderIntent]:
     """Run the pass-or-fail checks on an instrument's sized entries. Reject those that fail, and return the others."""
-    if holding.permits.confirmations:
-        entries = permits.not_awaiting_person(holding, entries)
+    if instrument.pending.confirmations:
+        entries = approvals.not_awaiting_person(instrument, entries)
     if screening.denial and entries:
-        decisions.reject(desk, holding, entries[0], screening.denial, screening.held_back)
+        decisions.reject(desk, instrument, entries[0], screening.denial, screening.held_back)
         return []
 
     passed = []
@@ -77,27 +79,29 @@ def check(desk: Desk, holding: Holding, entries: list[Missing], screening: Scree
             continue
         denial = _prepare(desk, entry, screening)
 
-        if is_too_small(holding, entry.quantity, entry.leg.price) and holding.reach(side):
-            _leave_out(desk, holding, entry)
+        if is_too_small(instrument, entry.quantity, entry.leg.price) and instrument.held_or_ordered(side):
+            _leave_out(desk, instrument, entry)
             continue
-        if holding.market.closed_until < entry.leg.waits_for_bar:  # its limit order is priced again with the next bar
-            holding.watch_next_close()
+        if (
+            instrument.market.closed_until < entry.leg.waits_for_bar
+        ):  # its limit order is priced again with the next bar
+            instrument.watch_next_close()
             refused_sides.append(side)
             continue
 
-        denial = denial or checks.apply(desk.derived(checks.single_checks), desk, holding, entry, entry.passed)
+        denial = denial or checks.apply(desk.derived(checks.single_checks), desk, instrument, entry, entry.passed)
         if denial:
-            decisions.reject(desk, holding, entry, denial, entry.held_back)
+            decisions.reject(desk, instrument, entry, denial, entry.held_back)
             refused_sides.append(side)
         else:
             passed.append(entry)
     return passed
 
 
-def _prepare(desk: Desk, entry: Missing, screening: Screening) -> Denial | None:
+def _prepare(desk: Desk, entry: OrderIntent, screening: Screening) -> Denial | None:
     """Give an entry its limit price and the results of the screening. Return a denial if past trades are against it."""
-    holding = entry.holding
-    entry.limit = styles.limit_price(desk, holding, entry.leg)
+    instrument = entry.instrument
+    entry.limit = styles.limit_price(desk, instrument, entry.leg)
     entry.held_back = screening.held_back
     if entry.terms.side == screening.side:
         entry.routes = screening.routes
@@ -105,134 +109,136 @@ def _prepare(desk: Desk, entry: Missing, screening: Screening) -> Denial | None:
         return None
 
     # A stop entry on the other side is a signal of its own.
-    if desk.keeps_trades and _is_new_signal(holding, entry):
-        return recall.judge(desk, holding, entry.terms.side, entry.passed)
+    if desk.keeps_trades and _is_new_signal(instrument, entry):
+        return recall.check_entry(desk, instrument, entry.terms.side, entry.passed)
     return None
 
 
-def approve(desk: Desk, entries: list[Missing], equity: Decimal) -> Iterator[tuple[Missing, TradeApproved]]:
+def approve(desk: Desk, entries: list[OrderIntent], equity: Decimal) -> Iterator[tuple[OrderIntent, TradeApproved]]:
     """Fit checked entries under the limits, and yield those that are approved. Place each before taking the next.
 
     If they do not all fit, they wait for pending exits, and are then cut in proportion.
     """
-    room = Room(desk, equity)
-    shares = _share(room, entries) if len(desk.listed) > 1 else {}
-    reductions = {limit: room.oldest_reduction(limit) for limit in shares}
+    headroom = Headroom(desk, equity)
+    shares = _share(headroom, entries) if len(desk.listed) > 1 else {}
+    reductions = {limit: headroom.oldest_reduction(limit) for limit in shares}
     cash.divide(desk, entries)
 
     asked = set()
     for entry in entries:
-        holding = entry.holding
-        if (holding, entry.leg.side) in asked:  # the legs above an open question are sized on top of its answer
+        instrument = entry.instrument
+        if (instrument, entry.leg.side) in asked:  # the legs above an open question are sized on top of its answer
             continue
-        size = _wait_or_cut(room, entry, shares, reductions)
-        answer = permits.obtain(desk, holding, entry, size) if isinstance(size, Cut) else size
+        size = _wait_or_cut(headroom, entry, shares, reductions)
+        answer = approvals.obtain(desk, instrument, entry, size) if isinstance(size, ApprovedSize) else size
 
         if answer is None:  # a person or the user's risk file has been asked
-            asked.add((holding, entry.leg.side))
+            asked.add((instrument, entry.leg.side))
         elif isinstance(answer, Denial):
-            decisions.reject(desk, holding, entry, answer, entry.held_back)
+            decisions.reject(desk, instrument, entry, answer, entry.held_back)
         else:
-            yield entry, _approve(room, entry, answer, shares)
-            room.changed(holding)
+            yield entry, _approve(headroom, entry, answer, shares)
+            headroom.changed(instrument)
 
 
-def dry_run(desk: Desk, entry: Missing) -> Cut | Denial:
+def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Denial:
     """Return the size that the checks and limits would allow one entry, or a denial. Nothing is logged or approved."""
-    holding = entry.holding
-    denial = checks.halted(desk, holding) or checks.apply(desk.derived(checks.single_checks), desk, holding, entry, [])
-    return denial or _cut(Room(desk, max(desk.equity(), ZERO)), entry, {})
+    instrument = entry.instrument
+    denial = checks.halted(desk, instrument) or checks.apply(
+        desk.derived(checks.single_checks), desk, instrument, entry, []
+    )
+    return denial or _cut(Headroom(desk, max(desk.equity(), ZERO)), entry, {})
 
 
-def _leave_out(desk: Desk, holding: Holding, entry: Missing) -> None:
+def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> None:
     """Settle for what is held, because the rest is too small to trade. If that was a whole add, say so."""
     leg = entry.leg
-    is_many_lots = holding.held(leg.side) >= MANY_LOTS * holding.instrument.lot_size
-    is_rounding = leg is holding.goal.now and not entry.quantity and is_many_lots
-    if holding.goal.unit == "fraction" and not (leg.is_firm or leg.has_filled or is_rounding):
+    is_many_lots = instrument.held(leg.side) >= MANY_LOTS * instrument.spec.lot_size
+    is_rounding = leg is instrument.goal.market_leg and not entry.quantity and is_many_lots
+    if instrument.goal.unit == "fraction" and not (leg.is_approved or leg.has_filled or is_rounding):
         name = "min_notional" if entry.quantity else "lot_size"
-        least, notional = plain(getattr(holding.instrument, name)), entry.quantity * desk.unit(holding, leg.price)
+        least, notional = plain(getattr(instrument.spec, name)), entry.quantity * desk.unit(instrument, leg.price)
         decisions.log_rejected_entry(
-            desk, holding, entry, Denial("too small", name, f"{least:f}", str(to_cent(notional)))
+            desk, instrument, entry, Denial("too small", name, f"{least:f}", str(to_cent(notional)))
         )
-    settle_for(holding, leg, leg.quantity - entry.quantity)
+    settle_for(instrument, leg, leg.quantity - entry.quantity)
 
 
-def _is_new_signal(holding: Holding, entry: Missing) -> bool:
+def _is_new_signal(instrument: InstrumentState, entry: OrderIntent) -> bool:
     """Return whether closed trades have a say. They have none in adds, rolls, and a person's trades."""
-    goes_on = holding.reach(entry.leg.side) or (holding.trade and holding.trade.rolled)
-    return not (goes_on or holding.goal.request)
+    goes_on = instrument.held_or_ordered(entry.leg.side) or (instrument.trade and instrument.trade.rolled)
+    return not (goes_on or instrument.goal.request)
 
 
-def _exposure(desk: Desk, entry: Missing) -> Exposure:
+def _exposure(desk: Desk, entry: OrderIntent) -> Exposure:
     """Return the exposure that an entry adds to, valued at its own price if that lies above the market."""
     terms = entry.terms
     if terms.trigger:
         price_above = terms.trigger if terms.side > 0 else None
     else:
         price_above = terms.limit if terms.side < 0 else None
-    return exposure_of(desk, entry.holding, price_above or ZERO)
+    return exposure_of(desk, entry.instrument, price_above or ZERO)
 
 
-def _share(room: Room, entries: list[Missing]) -> dict[Limit, Asks]:
+def _share(headroom: Headroom, entries: list[OrderIntent]) -> dict[Limit, Asks]:
     """Divide the headroom among simultaneous entries. Return each limit that cannot fit them all, with their shares."""
     asks: Asks = {}
     exposures: dict[str, Exposure] = {}
     for entry in entries:
-        name = entry.holding.name
+        name = entry.instrument.name
         side = entry.terms.side
-        exposure = _exposure(room.desk, entry)
+        exposure = _exposure(headroom.desk, entry)
         exposures[name] = exposure
 
         # No entry asks for more than the limits on its own instrument allow, or it would take the others' share.
         asked = asks.get((name, side), ZERO)
         notional = entry.quantity * exposure.unit
-        for limit in room.limits:
+        for limit in headroom.limits:
             if not limit.is_shared:
                 used = ZERO if limit.is_passing else limit.keeps(exposure, side) + asked
-                notional = min(notional, limit.most(room.equity) - used)
+                notional = min(notional, limit.most(headroom.equity) - used)
         asks[name, side] = asked + max(notional, ZERO)
-    return room.shares(asks, exposures)
+    return headroom.shares(asks, exposures)
 
 
 def _wait_or_cut(
-    room: Room, entry: Missing, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
-) -> Cut | Denial:
+    headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
+) -> ApprovedSize | Denial:
     """Return the size that the limits allow an entry, unless it should wait for headroom that is about to be freed.
 
     `reductions` has, for each limit in `shares`, the times and instruments of the oldest orders that will free it.
     """
-    desk = room.desk
-    holding = entry.holding
+    desk = headroom.desk
+    instrument = entry.instrument
     waits_since = (entry.held_back and entry.held_back.for_exits_since) or desk.now
 
     # It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
     may_get_more = False
     for limit, granted in shares.items():
-        placed = [at for at, name in reductions[limit] if name != holding.name]
-        if placed and (holding.name, entry.terms.side) in granted:
+        placed = [at for at, name in reductions[limit] if name != instrument.name]
+        if placed and (instrument.name, entry.terms.side) in granted:
             may_get_more = True
-            if min(placed) <= waits_since and desk.now < decisions.patience_ends(desk, holding, waits_since):
+            if min(placed) <= waits_since and desk.now < decisions.patience_ends(desk, instrument, waits_since):
                 return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # A weight that waits no longer takes what there is, and the rest later.
-    cut = _cut(room, entry, shares)
-    if may_get_more and isinstance(cut, Cut) and holding.goal.unit == "weight":
+    cut = _cut(headroom, entry, shares)
+    if may_get_more and isinstance(cut, ApprovedSize) and instrument.goal.unit == "weight":
         cut.is_final = False
     return cut
 
 
-def _cut(room: Room, entry: Missing, shares: dict[Limit, Asks]) -> Cut | Denial:
+def _cut(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> ApprovedSize | Denial:
     """Return what the limits and its share of the headroom leave of an entry, unless that is too small to trade."""
-    desk = room.desk
-    holding = entry.holding
+    desk = headroom.desk
+    instrument = entry.instrument
     side = entry.terms.side
-    if denial := checks.apply(desk.derived(checks.count_checks), desk, holding, entry, entry.passed):
+    if denial := checks.apply(desk.derived(checks.count_checks), desk, instrument, entry, entry.passed):
         return denial
 
     exposure = _exposure(desk, entry)
     price = _order_price(desk, entry) or exposure.price
-    bounds = list(room.bounds(exposure, side))
+    bounds = list(headroom.bounds(exposure, side))
 
     # Each limit in turn cuts the notional, and each cut is logged.
     notional = entry.quantity * exposure.unit
@@ -242,7 +248,7 @@ def _cut(room: Room, entry: Missing, shares: dict[Limit, Asks]) -> Cut | Denial:
         limit = bound.limit
         allowed = bound.left
         if limit in shares:  # if all shares were too small to trade, nobody would get any of the headroom
-            share = max(shares[limit][holding.name, side], _smallest(holding, price) * exposure.unit)
+            share = max(shares[limit][instrument.name, side], _smallest(instrument, price) * exposure.unit)
             allowed = min(allowed, share)
         if notional > allowed * _NUDGE:
             after = max(allowed, ZERO)
@@ -252,26 +258,28 @@ def _cut(room: Room, entry: Missing, shares: dict[Limit, Asks]) -> Cut | Denial:
             notional = after
             tightest = limit
 
-    quantity = floor_to_step(notional * _NUDGE / exposure.unit, holding.instrument.lot_size)
-    if is_too_small(holding, quantity, price):
-        least = (_smallest(holding, price) or holding.instrument.lot_size) * exposure.unit
-        full = tuple(_too_full(room, bound, least) for bound in bounds if bound.left < least and desk.limits.log_checks)
-        return _too_small(room, holding, tightest, quantity, notional, full)
+    quantity = floor_to_step(notional * _NUDGE / exposure.unit, instrument.spec.lot_size)
+    if is_too_small(instrument, quantity, price):
+        least = (_smallest(instrument, price) or instrument.spec.lot_size) * exposure.unit
+        full = tuple(
+            _too_full(headroom, bound, least) for bound in bounds if bound.left < least and desk.limits.log_checks
+        )
+        return _too_small(headroom, instrument, tightest, quantity, notional, full)
 
     # A limit that frees up by itself does not settle the size of a weight or a roll. The rest is entered later.
-    goes_on = holding.goal.unit == "weight" or (holding.trade and holding.trade.rolled)
+    goes_on = instrument.goal.unit == "weight" or (instrument.trade and instrument.trade.rolled)
     is_final = not (tightest and tightest.is_passing and goes_on)
-    max_notional = _max_notional(room, bounds, exposure.on(side), notional)
-    return Cut(quantity, exposure.unit, price, max_notional, clamps, bounds, is_final)
+    max_notional = _max_notional(headroom, bounds, exposure.on(side), notional)
+    return ApprovedSize(quantity, exposure.unit, price, max_notional, clamps, bounds, is_final)
 
 
-def _order_price(desk: Desk, entry: Missing) -> Decimal | None:
+def _order_price(desk: Desk, entry: OrderIntent) -> Decimal | None:
     """Return the price at which the venue values an entry's order, or None if that is the last price."""
     terms = entry.terms
-    return terms.limit or entry.limit or checks.collar_price(desk, entry.holding, terms) or terms.trigger
+    return terms.limit or entry.limit or checks.collar_price(desk, entry.instrument, terms) or terms.trigger
 
 
-def _max_notional(room: Room, bounds: list[Bound], held: Decimal, notional: Decimal) -> Decimal:
+def _max_notional(headroom: Headroom, bounds: list[Bound], held: Decimal, notional: Decimal) -> Decimal:
     """Return the most that a position worth `held` may be worth at the fill of an entry of this notional.
 
     A higher price at the fill may use this entry's share of a limit's spare headroom, but not that of the others.
@@ -279,59 +287,63 @@ def _max_notional(room: Room, bounds: list[Bound], held: Decimal, notional: Deci
     most = UNLIMITED
     for bound in bounds:
         if bound.limit.bounds_fill:
-            own = notional * room.stretch[bound.limit] if bound.limit in room.stretch else bound.left
+            own = notional * headroom.stretch[bound.limit] if bound.limit in headroom.stretch else bound.left
             most = min(most, held + min(bound.left, own))
     return most
 
 
 def _too_small(
-    room: Room,
-    holding: Holding,
+    headroom: Headroom,
+    instrument: InstrumentState,
     tightest: Limit | None,
     quantity: Decimal,
     notional: Decimal,
     full: tuple[Checked, ...],
 ) -> Denial:
     """Return the denial of an entry that is below the venue's minimum, in the name of the limit that made it so."""
-    if not room.equity:
+    if not headroom.equity:
         return Denial("no equity is left")
     if tightest:
         name = tightest.name
         value = tightest.value
     else:
         name = "min_notional" if quantity else "lot_size"
-        value = getattr(holding.instrument, name)
+        value = getattr(instrument.spec, name)
     return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), full)
 
 
-def _measured(room: Room, bound: Bound, notional: Decimal) -> str:
+def _measured(headroom: Headroom, bound: Bound, notional: Decimal) -> str:
     """Return what a limit would measure after an entry of this notional, as text; empty if it shows no value."""
-    measured = bound.limit.shown(bound.used + bound.rate * notional, room.equity)
+    measured = bound.limit.shown(bound.used + bound.rate * notional, headroom.equity)
     return "" if measured is None else figure(measured)
 
 
-def _too_full(room: Room, bound: Bound, least: Decimal) -> Checked:
+def _too_full(headroom: Headroom, bound: Bound, least: Decimal) -> Checked:
     """Return a limit that even the smallest order would break, with what it would then measure."""
-    value = _measured(room, bound, least)
+    value = _measured(headroom, bound, least)
     return Checked(limit=bound.limit.name, limit_value=bound.limit.text, value=value, reason="too small")
 
 
-def _approve(room: Room, entry: Missing, cut: Cut, shares: dict[Limit, Asks]) -> TradeApproved:
+def _approve(headroom: Headroom, entry: OrderIntent, cut: ApprovedSize, shares: dict[Limit, Asks]) -> TradeApproved:
     """Log an entry's approval at this size, take it from its shares of the headroom, and tell its goal."""
-    holding = entry.holding
+    instrument = entry.instrument
     notional = cut.quantity * cut.unit
     for bound in cut.bounds:
         limit = bound.limit
-        entry.passed.append(Checked(limit=limit.name, limit_value=limit.text, value=_measured(room, bound, notional)))
+        entry.passed.append(
+            Checked(limit=limit.name, limit_value=limit.text, value=_measured(headroom, bound, notional))
+        )
         if limit in shares:
-            shares[limit][holding.name, entry.leg.side] -= notional
+            shares[limit][instrument.name, entry.leg.side] -= notional
 
     if cut.is_final:
-        settle_for(holding, entry.leg, entry.leg.quantity - entry.quantity + cut.quantity)
-    return decisions.approve_entry(room.desk, holding, entry, cut.quantity, cut.max_notional, cut.clamps, entry.passed)
+        settle_for(instrument, entry.leg, entry.leg.quantity - entry.quantity + cut.quantity)
+    return decisions.approve_entry(
+        headroom.desk, instrument, entry, cut.quantity, cut.max_notional, cut.clamps, entry.passed
+    )
 
 
-def _smallest(holding: Holding, price: Decimal) -> Decimal:
+def _smallest(instrument: InstrumentState, price: Decimal) -> Decimal:
     """Return the quantity of the smallest order that the venue takes."""
-    instrument = holding.instrument
-    return level_on_tick(instrument.min_notional / (price * instrument.multiplier), instrument.lot_size, 1) or ZERO
+    spec = instrument.spec
+    return level_on_tick(spec.min_notional / (price * spec.multiplier), spec.lot_size, 1) or ZERO

@@ -1,7 +1,7 @@
 """The limits on size. Each is a sum over instruments that grows in proportion to an entry's notional.
 
-That one form serves to cut an entry, to share room among many, to scale weights, and to check resting entries again.
-Working entries count as filled, at the last price or their own if that is higher, and exits as not filled.
+That one form serves to cut an entry, to share headroom among many, to scale weights, and to check resting entries
+again. Working entries count as filled, at the last price or their own if that is higher, and exits as not filled.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.ledger.money import ONE, ZERO, exact, figure
 from quorum.ledger.rates import converted
 
@@ -22,7 +22,7 @@ class Exposure(Struct, gc=False):
     Amounts are in the book's currency.
     """
 
-    holding: Holding
+    instrument: InstrumentState
     price: Decimal
     unit: Decimal
     """Notional of one unit, at the last price or at a higher one that an entry waits for."""
@@ -40,15 +40,15 @@ class Exposure(Struct, gc=False):
         return (self.long if side > 0 else self.short) * self.unit
 
 
-def exposure_of(desk: Desk, holding: Holding, highest: Decimal = ZERO) -> Exposure:
+def exposure_of(desk: Desk, instrument: InstrumentState, highest: Decimal = ZERO) -> Exposure:
     """Return an instrument's position plus its open entries, for the risk limits.
 
     `highest` is a proposed entry's price.
     """
-    position = holding.position.quantity
+    position = instrument.position.quantity
     long = max(ZERO, position)
     short = ZERO if position > ZERO else -position
-    for order in holding.orders.working.values():
+    for order in instrument.orders.working.values():
         terms = order.terms
         if terms.role != "entry":
             continue
@@ -58,8 +58,8 @@ def exposure_of(desk: Desk, holding: Holding, highest: Decimal = ZERO) -> Exposu
             short += order.open
         highest = max(highest, terms.trigger or terms.limit or ZERO)
 
-    price = exact(holding.market.price)
-    return Exposure(holding, price, desk.unit(holding, max(highest, abs(price))), long, short)
+    price = exact(instrument.market.price)
+    return Exposure(instrument, price, desk.unit(instrument, max(highest, abs(price))), long, short)
 
 
 class Limit:
@@ -71,7 +71,7 @@ class Limit:
     is_shared = True
     """Whether it adds up several instruments."""
     is_passing = False
-    """Whether the room comes back as orders fill, so that a rebalance enters the rest later."""
+    """Whether the headroom comes back as orders fill, so that a rebalance enters the rest later."""
     bounds_fill = True
     """Whether a higher price at the fill could break it."""
 
@@ -102,7 +102,7 @@ class Limit:
         return total * 100 / equity if equity else None
 
 
-class Position(Limit):
+class PositionLimit(Limit):
     """A risk limit on the notional of each single instrument."""
 
     is_shared = False
@@ -111,12 +111,12 @@ class Position(Limit):
 class Weighted(Limit):
     """A risk limit on a weighted sum of notionals, such as the exposure of a group of instruments or their margin."""
 
-    def __init__(self, desk: Desk, name: str, value: Decimal, weight: Callable[[Holding], Decimal]) -> None:
+    def __init__(self, desk: Desk, name: str, value: Decimal, weight: Callable[[InstrumentState], Decimal]) -> None:
         super().__init__(desk, name, value)
         self._rates = [weight(each) for each in desk.listed]
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return self._rates[exposure.holding.index]
+        return self._rates[exposure.instrument.index]
 
 
 class Quantity(Weighted):
@@ -165,10 +165,10 @@ class Net(Limit):
         return Decimal(side * self._side)
 
     def uses(self, exposure: Exposure) -> Decimal:
-        holding = exposure.holding
-        exits = (x.open for x in holding.orders.working.values() if x.terms.role == "exit")
-        hedge = max(holding.held(-self._side) - sum(exits, ZERO), ZERO)
-        return exposure.on(self._side) - hedge * self.desk.unit(holding, abs(exposure.price))
+        instrument = exposure.instrument
+        exits = (x.open for x in instrument.orders.working.values() if x.terms.role == "exit")
+        hedge = max(instrument.held(-self._side) - sum(exits, ZERO), ZERO)
+        return exposure.on(self._side) - hedge * self.desk.unit(instrument, abs(exposure.price))
 
 
 class Cash(Limit):
@@ -181,38 +181,38 @@ class Cash(Limit):
         return equity - super().most(equity)
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return _initial(exposure.holding) + self.desk.fee(exposure.holding, side)
+        return _initial(exposure.instrument) + self.desk.fee(exposure.instrument, side)
 
     def uses(self, exposure: Exposure) -> Decimal:
-        holding = exposure.holding
+        instrument = exposure.instrument
         side = exposure.larger_side
 
         # The margin of a cross position follows its value. Any other position ties up a share of its cost, and its
         # unrealized gain, which is part of equity but cannot be spent.
-        value = self.desk.value(holding)
-        base = value if _is_cross(holding) else converted(holding.position.cost, self.desk.rate(holding))
-        position = value - base + abs(base) * _initial(holding)
+        value = self.desk.value(instrument)
+        base = value if _is_cross(instrument) else converted(instrument.position.cost, self.desk.rate(instrument))
+        position = value - base + abs(base) * _initial(instrument)
 
-        unfilled = exposure.on(side) - abs(holding.position.quantity) * exposure.unit
-        entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(holding)
+        unfilled = exposure.on(side) - abs(instrument.position.quantity) * exposure.unit
+        entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(instrument)
         return position + entries
 
     def keeps(self, exposure: Exposure, side: int) -> Decimal:
-        holding = exposure.holding
-        min_fee = self._min_fee(holding)
+        instrument = exposure.instrument
+        min_fee = self._min_fee(instrument)
         if exposure.on(side):
             return self.uses(exposure) + min_fee
 
         # A reversal frees what the old position ties up, but pays a fee to close it.
-        closed = abs(self.desk.value(holding))
-        closing_fee = closed and closed * self.desk.fee(holding, side) + min_fee
+        closed = abs(self.desk.value(instrument))
+        closing_fee = closed and closed * self.desk.fee(instrument, side) + min_fee
         return min_fee + closing_fee
 
     def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
         return super().shown(equity - total, equity)
 
-    def _min_fee(self, holding: Holding) -> Decimal:
-        return self.desk.book.venue.at(holding.name).min_fee * self.desk.rate(holding)
+    def _min_fee(self, instrument: InstrumentState) -> Decimal:
+        return self.desk.book.venue.at(instrument.name).min_fee * self.desk.rate(instrument)
 
 
 class Liquidation(Cash):
@@ -224,38 +224,38 @@ class Liquidation(Cash):
         return equity
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return super().rate(exposure, side) + self._extra(exposure.holding, side)
+        return super().rate(exposure, side) + self._extra(exposure.instrument, side)
 
     def uses(self, exposure: Exposure) -> Decimal:
         side = exposure.larger_side
-        return super().uses(exposure) + exposure.on(side) * self._extra(exposure.holding, side)
+        return super().uses(exposure) + exposure.on(side) * self._extra(exposure.instrument, side)
 
     def shown(self, total: Decimal, equity: Decimal) -> None:
         return None
 
-    def _extra(self, holding: Holding, side: int) -> Decimal:
-        margin = _maintenance(holding)
-        return margin - _initial(holding) + (1 - side * margin) * self.value / 100 if _is_cross(holding) else ZERO
+    def _extra(self, instrument: InstrumentState, side: int) -> Decimal:
+        margin = _maintenance(instrument)
+        return margin - _initial(instrument) + (1 - side * margin) * self.value / 100 if _is_cross(instrument) else ZERO
 
 
-def _is_cross(holding: Holding) -> bool:
-    return holding.instrument.kind != "spot" and holding.instrument.margin_mode == "cross"
+def _is_cross(instrument: InstrumentState) -> bool:
+    return instrument.spec.kind != "spot" and instrument.spec.margin_mode == "cross"
 
 
-def _initial(holding: Holding) -> Decimal:
-    return ONE / holding.instrument.leverage
+def _initial(instrument: InstrumentState) -> Decimal:
+    return ONE / instrument.spec.leverage
 
 
-def _maintenance(holding: Holding) -> Decimal:
-    return exact(holding.instrument.maintenance_margin_pct) / 100
+def _maintenance(instrument: InstrumentState) -> Decimal:
+    return exact(instrument.spec.maintenance_margin_pct) / 100
 
 
-def _of_contracts(rate: Callable[[Holding], Decimal]) -> Callable[[Holding], Decimal]:
-    return lambda holding: ZERO if holding.instrument.kind == "spot" else rate(holding)
+def _of_contracts(rate: Callable[[InstrumentState], Decimal]) -> Callable[[InstrumentState], Decimal]:
+    return lambda instrument: ZERO if instrument.spec.kind == "spot" else rate(instrument)
 
 
-def _among(names: Container[str]) -> Callable[[Holding], Decimal]:
-    return lambda holding: Decimal(holding.instrument.is_among(names))
+def _among(names: Container[str]) -> Callable[[InstrumentState], Decimal]:
+    return lambda instrument: Decimal(instrument.spec.is_among(names))
 
 
 def limits_of(desk: Desk) -> list[Limit]:
@@ -272,7 +272,7 @@ def _limits(desk: Desk) -> list[Limit]:
     for symbol, most in desk.limits.max_quantity.items():
         limits.append(Quantity(desk, "max_quantity", most, _among([symbol])))
     if "max_position_pct" in values:
-        limits.append(Position(desk, "max_position_pct", values["max_position_pct"]))
+        limits.append(PositionLimit(desk, "max_position_pct", values["max_position_pct"]))
     if "max_exposure_pct" in values:
         limits.append(Limit(desk, "max_exposure_pct", values["max_exposure_pct"]))
     if "max_net_exposure_pct" in values:
@@ -303,8 +303,8 @@ def _limits_on_margin(desk: Desk) -> Iterator[Limit]:
 def withdrawable(desk: Desk) -> Decimal:
     """Return how much cash can be withdrawn from the book, leaving the initial margin and meeting its margin limits."""
     equity = desk.equity()
-    exposures = [exposure_of(desk, desk.holdings[name]) for name in desk.active]
-    if all(each.holding.instrument.kind == "spot" for each in exposures):
+    exposures = [exposure_of(desk, desk.instruments[name]) for name in desk.active]
+    if all(each.instrument.spec.kind == "spot" for each in exposures):
         return min(desk.cash(), equity)
 
     # Each limit allows some usage per unit of equity, so the present usage needs a least equity.

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
 from quorum.agents.policy.rejections import RETRY_S, Denial
+from quorum.agents.risk.approvals import caps_at_stop
 from quorum.agents.risk.checks import halted, reward_to_risk
+from quorum.agents.risk.headroom import ROUNDING, Headroom, scale_of_weights
 from quorum.agents.risk.limits import Exposure, exposure_of
-from quorum.agents.risk.permits import caps_at_stop
-from quorum.agents.risk.room import ROUNDING, Room, scale_of_weights
-from quorum.agents.state.goals import Trade, Trigger
+from quorum.agents.state.goals import PriceLevel, Trade
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeRejected
@@ -22,7 +22,7 @@ from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 
 def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Decimal) -> float:
     """Return the common factor that scales a portfolio's weights down to the risk limits, keeping their proportions."""
-    values = {name: float(desk.value(desk.holdings[name])) for name in sorted(desk.active)}
+    values = {name: float(desk.value(desk.instruments[name])) for name in sorted(desk.active)}
     held = {name: round(value / (float(equity) or 1.0), 6) for name, value in values.items() if value}
     wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=held)
     scale, limit = scale_of_weights(desk, weights)
@@ -37,30 +37,30 @@ def scale_again(desk: Desk) -> None:
     weights = {name: leg.size for name, stated in targets.items() for leg in stated.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)
     for name, stated in targets.items():
-        rescale(desk.holdings[name].trading, stated, scale)
+        rescale(desk.instruments[name].trading, stated, scale)
 
 
-def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool | None:
+def allows_wider_stop(desk: Desk, instrument: InstrumentState, trade: Trade, stop: Decimal | None) -> bool | None:
     """Run the risk checks on widening a position's stop to `stop`, or removing it (None), and log the decision.
 
     Return whether it is approved, or None while the user's own risk checks have yet to answer.
     """
-    entry_price = trade.rolled.entry_price if trade.rolled else holding.entry_price()
+    entry_price = trade.rolled.entry_price if trade.rolled else instrument.entry_price()
     entry_price = max(entry_price, FINEST_TICK)
 
     # A stop that can lose money must meet every limit that an entry's stop must meet.
-    denial = halted(desk, holding)
+    denial = halted(desk, instrument)
     risks_loss = stop is None or trade.side * (stop - entry_price) < ZERO
     if risks_loss and not denial:
-        denial = _too_wide(desk, holding, trade, entry_price, stop)
+        denial = _too_wide(desk, instrument, trade, entry_price, stop)
     if risks_loss and not denial and desk.book.risk.code:
-        exceeded = caps_at_stop(desk, holding, trade.side, entry_price, stop)
+        exceeded = caps_at_stop(desk, instrument, trade.side, entry_price, stop)
         if exceeded is None:
             return None
         if exceeded:
             denial = Denial("risk rule", exceeded[0].check, value=exceeded[0].reason)
 
-    name = holding.name
+    name = instrument.name
     proposal = desk.emit(StopProposed, name, desk.cause, instrument=name, stop_price=stop)
     if denial:
         why = {"reason": denial.reason, "limit": denial.limit, "limit_value": denial.limit_value, "value": denial.value}
@@ -70,57 +70,59 @@ def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal 
     return True
 
 
-def _too_wide(desk: Desk, holding: Holding, trade: Trade, entry: Decimal, stop: Decimal | None) -> Denial | None:
+def _too_wide(
+    desk: Desk, instrument: InstrumentState, trade: Trade, entry: Decimal, stop: Decimal | None
+) -> Denial | None:
     if desk.limits.sizing == "risk_per_trade":
-        loss = loss_at_stop(desk, holding, trade.side, entry, Trigger(stop)) if stop else float(entry)
+        loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
         most, quantity = (
             desk.exact["risk_per_trade_pct"],
-            max(kept(holding, trade.side).quantity, holding.reach(trade.side)),
+            max(kept(instrument, trade.side).quantity, instrument.held_or_ordered(trade.side)),
         )
-        if isinstance(loss, Denial) or quantity * desk.unit(holding, exact(loss)) * 100 > desk.equity() * most:
+        if isinstance(loss, Denial) or quantity * desk.unit(instrument, exact(loss)) * 100 > desk.equity() * most:
             return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
     if desk.limits.min_reward_to_risk:
-        is_passed, least, ratio = reward_to_risk(desk, holding, entry, stop, trade.take_profit)
+        is_passed, least, ratio = reward_to_risk(desk, instrument, entry, stop, trade.take_profit)
         if not is_passed:
             return Denial("the stop is too wide", "min_reward_to_risk", str(least), str(ratio))
     return None
 
 
-def oversized(desk: Desk) -> Iterator[Holding]:
+def oversized(desk: Desk) -> Iterator[InstrumentState]:
     """Yield the instruments whose working entries no longer fit the limits."""
     # All limits are checked each hour, or each bar if bars are longer. Net exposure is checked at every decision,
     # because a hedge may have gone.
-    is_due = desk.now >= desk.approvals.review_at
+    is_due = desk.now >= desk.approval_counts.review_at
     if is_due:
         every = max(RETRY_S, desk.bar_s) * NS_PER_S
-        desk.approvals.review_at = (desk.now // every + 1) * every
+        desk.approval_counts.review_at = (desk.now // every + 1) * every
     elif not desk.limits.max_net_exposure_pct:
         return
 
-    room = None
+    headroom = None
     for name in sorted(desk.active):
-        holding = desk.holdings[name]
-        if not holding.orders.working:
+        instrument = desk.instruments[name]
+        if not instrument.orders.working:
             continue
-        entries = [x for x in holding.orders.working.values() if x.terms.role == "entry" and not x.is_canceling]
+        entries = [x for x in instrument.orders.working.values() if x.terms.role == "entry" and not x.is_canceling]
         for side in dict.fromkeys(order.terms.side for order in entries):
-            room = room or Room(desk, max(desk.equity(), ZERO) * ROUNDING)
-            bounds = room.bounds(_at_own_prices(desk, holding, side), side)
+            headroom = headroom or Headroom(desk, max(desk.equity(), ZERO) * ROUNDING)
+            bounds = headroom.bounds(_at_own_prices(desk, instrument, side), side)
             if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_passing):
-                yield holding
+                yield instrument
                 break
 
 
-def _at_own_prices(desk: Desk, holding: Holding, side: int) -> Exposure:
+def _at_own_prices(desk: Desk, instrument: InstrumentState, side: int) -> Exposure:
     """Return an exposure at the highest price at which its entries can fill. A rally does not enlarge a limit below."""
-    exposure = exposure_of(desk, holding)
+    exposure = exposure_of(desk, instrument)
     prices = []
-    for order in holding.orders.working.values():
+    for order in instrument.orders.working.values():
         terms = order.terms
         if terms.role == "entry" and terms.side == side:
             # A buy stop and a sell limit fill above the market, and the other two below it.
             own_price = terms.trigger or terms.limit or exposure.price
             fills_above = bool(terms.trigger) == (side > 0)
             prices.append(max(own_price, exposure.price) if fills_above else min(own_price, exposure.price))
-    exposure.unit = desk.unit(holding, abs(max(prices)))
+    exposure.unit = desk.unit(instrument, abs(max(prices)))
     return exposure

@@ -7,71 +7,74 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals.restating import move_to_listing, tried_at
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.goals.conversions import move_to_listing, tried_at
 from quorum.agents.goals.sizer import size_entries
-from quorum.agents.intents import Missing
+from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import MAX_LAG_NS, Denial
 from quorum.agents.risk.decisions import reject
 from quorum.agents.risk.entries import dry_run
-from quorum.agents.risk.room import Cut
+from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.state.goals import Goal
 from quorum.ledger.money import ZERO, exact, moved_by_bps, plain
 from quorum.schemas.events.decisions import Route
 
 
-def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]:
+def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -> list[OrderIntent]:
     """Choose the cheapest venue for a new position. Return the entries if that is this venue, and otherwise none."""
     # After a late fill at another venue, that position is closed first.
-    if any(each.position.quantity for each in holding.listings if each is not holding):
-        desk.wait_for_headroom(holding)
+    if any(each.position.quantity for each in instrument.listings if each is not instrument):
+        desk.wait_for_headroom(instrument)
         return []
 
     # A position that has begun here stays here.
-    is_entering = any(order.terms.role == "entry" for order in holding.orders.working.values())
-    is_asked = holding.permits.confirmations or holding.permits.checks
-    if is_entering or is_asked or holding.held(holding.goal.side):
+    is_entering = any(order.terms.role == "entry" for order in instrument.orders.working.values())
+    is_asked = instrument.pending.confirmations or instrument.pending.checks
+    if is_entering or is_asked or instrument.held(instrument.goal.side):
         return entries
 
     first = entries[0]
-    routes = {each: _route(desk, each, holding.goal, first) for each in holding.listings}
-    usable = [each for each in holding.listings if not routes[each].excluded]
+    routes = {each: _route(desk, each, instrument.goal, first) for each in instrument.listings}
+    usable = [each for each in instrument.listings if not routes[each].excluded]
     if not usable:  # another listing may come back first
-        for each in holding.listings:
+        for each in instrument.listings:
             each.watch_next_close()
 
     # The goal moves to a better venue, which is decided next. It waits while a position here is still being closed.
-    best = min(usable, key=lambda each: routes[each].net_price * first.leg.side, default=holding)
-    if best is not holding:
-        if not (holding.position.quantity or holding.orders.working):
-            move_to_listing(holding, best)
-            holding.wait = None
-            desk.touch(best)
+    best = min(usable, key=lambda each: routes[each].net_price * first.leg.side, default=instrument)
+    if best is not instrument:
+        if not (instrument.position.quantity or instrument.orders.working):
+            move_to_listing(instrument, best)
+            instrument.held_back = None
+            desk.mark_dirty(best)
         return []
 
-    if _lags(holding):
-        earlier = holding.wait
-        holding.wait = None
-        reject(desk, holding, first, Denial("stale price"), earlier)
+    if _lags(instrument):
+        earlier = instrument.held_back
+        instrument.held_back = None
+        reject(desk, instrument, first, Denial("stale price"), earlier)
         return []
     first.routes = tuple(routes.values()) if usable else ()
     return entries
 
 
-def _lags(listing: Holding) -> bool:
+def _lags(listing: InstrumentState) -> bool:
     return max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS
 
 
-def _try_at(desk: Desk, listing: Holding, goal: Goal, entry: Missing) -> Cut | Denial:
+def _try_at(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> ApprovedSize | Denial:
     """Size and check a copy of an entry by a listing's own price and lots."""
     leg = replace(entry.leg)
-    only_leg = replace(goal, now=leg, adds=[]) if entry.leg is goal.now else replace(goal, now=None, adds=[leg])
+    if entry.leg is goal.market_leg:
+        only_leg = replace(goal, market_leg=leg, resting_entries=[])
+    else:
+        only_leg = replace(goal, market_leg=None, resting_entries=[leg])
     with tried_at(listing, only_leg):
         denial = size_entries(desk, listing, max(desk.equity(), ZERO))
-        return denial or dry_run(desk, Missing(listing, leg, entry.terms, leg.quantity, leg.stop, leg.take_profit))
+        return denial or dry_run(desk, OrderIntent(listing, leg, entry.terms, leg.quantity, leg.stop, leg.take_profit))
 
 
-def _route(desk: Desk, listing: Holding, goal: Goal, entry: Missing) -> Route:
+def _route(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> Route:
     """Return what an entry would cost at one listing after fees, and why it could not be placed there, if so."""
     tried = Denial("stale price") if _lags(listing) else _try_at(desk, listing, goal, entry)
     excluded = tried.reason if isinstance(tried, Denial) else ""
@@ -82,7 +85,7 @@ def _route(desk: Desk, listing: Holding, goal: Goal, entry: Missing) -> Route:
     limit = entry.terms.limit
     rests = side * (price - limit) > ZERO if limit else desk.book.execution.rests
     fees = desk.book.venue.at(listing.name)
-    fee_bps = fees.in_bps(listing.instrument, listing.market.price, side, rests=rests and not entry.terms.trigger)
+    fee_bps = fees.in_bps(listing.spec, listing.market.price, side, rests=rests and not entry.terms.trigger)
 
     net = max(moved_by_bps(price, side * fee_bps), ZERO)
     return Route(instrument=listing.name, price=plain(price), fee_bps=fee_bps, net_price=plain(net), excluded=excluded)

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.late_bars import are_bars_due
 from quorum.agents.rollout import stages
 from quorum.agents.rollout.stages import NEXT, incumbent_of, objection_to, reset_due
 from quorum.agents.state.consensus import FRESH_NS
-from quorum.agents.state.rollout import Question, Round, Trial
-from quorum.agents.state.track_record import Outcome, TrackRecord, accuracy_of, deterioration, silence
+from quorum.agents.state.rollout import Round, Trial, TrialQuestion
+from quorum.agents.state.track_record import TrackRecord, TrialOutcome, accuracy_of, deterioration, silence
 from quorum.market.bars import BAR_POLL_NS
 from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -34,30 +34,30 @@ def add_question(desk: Desk, event: QuestionAsked) -> None:
 def _add_question(desk: Desk, event: QuestionAsked, model: str) -> None:
     """Open a candidate's round, or add a question to one that has just begun."""
     trial, now = desk.rollout.trials[model], event.observed_at
-    holding = desk.holdings[event.instrument]
+    instrument = desk.instruments[event.instrument]
     if not trial.rounds or now >= trial.rounds[-1].deadline_at:
-        weight, trial.asked_at = min(1.0, holding.clock.age(trial.asked_at, now) / _horizon(desk, holding)), now
+        weight, trial.asked_at = min(1.0, instrument.clock.age(trial.asked_at, now) / _horizon(desk, instrument)), now
         trial.rounds.append(
             Round(incumbent=incumbent_of(desk, model), deadline_at=event.deadline_at, ends_at=now, weight=weight)
         )
     last = trial.rounds[-1]
-    last.ends_at = max(last.ends_at, _horizon_end(desk, holding, trial.asked_at))
-    last.questions[event.question] = Question(event.instrument, event.deadline_at)
+    last.ends_at = max(last.ends_at, _horizon_end(desk, instrument, trial.asked_at))
+    last.questions[event.question] = TrialQuestion(event.instrument, event.deadline_at)
     last.due = max(last.due, event.deadline_at)
     reset_due(desk)
 
 
-def _horizon(desk: Desk, holding: Holding) -> int:
+def _horizon(desk: Desk, instrument: InstrumentState) -> int:
     """Return the horizon in ns. It is at least one of the feed's bars, since no shorter move can be seen."""
-    row = holding.market.row
+    row = instrument.market.row
     bar_ns = int(row[5][5]) if row and row[0] == BAR else 0
     return max(desk.book.rollout.horizon_min * NS_PER_MIN, bar_ns)
 
 
-def _horizon_end(desk: Desk, holding: Holding, start: int) -> int:
+def _horizon_end(desk: Desk, instrument: InstrumentState, start: int) -> int:
     """Return when a horizon is measured. One that ends with a session waits for the next, as a live bar comes late."""
-    end = holding.clock.after(start, _horizon(desk, holding))
-    return calendar.opens_at(end) if (calendar := holding.calendar) else end
+    end = instrument.clock.after(start, _horizon(desk, instrument))
+    return calendar.opens_at(end) if (calendar := instrument.calendar) else end
 
 
 def record_verdict(desk: Desk, event: VerdictGiven) -> None:
@@ -74,17 +74,19 @@ def record_verdict(desk: Desk, event: VerdictGiven) -> None:
             continue
         question = asked.questions[event.question]
         if event.observed_at <= question.deadline_at and event.model not in question.answers:
-            holding = desk.holdings[question.instrument]
-            is_stale = holding.clock.age(holding.market.priced_at, desk.now) > desk.book.risk.max_price_age_s * NS_PER_S
+            instrument = desk.instruments[question.instrument]
+            is_stale = (
+                instrument.clock.age(instrument.market.priced_at, desk.now) > desk.book.risk.max_price_age_s * NS_PER_S
+            )
             side = 0 if is_stale else SIDES[desk.voting.consensus.counted(event, desk.book)[0]]
-            question.answers[event.model] = side, holding.market.price
-            if side and desk.now - holding.market.priced_at > FRESH_NS:
+            question.answers[event.model] = side, instrument.market.price
+            if side and desk.now - instrument.market.priced_at > FRESH_NS:
                 question.unstarted[event.id] = event.model
             asked.due = max(asked.due, asked.ends_at if side else 0)
     reset_due(desk)
 
 
-def restate(desk: Desk, event: CorporateActionApplied) -> None:
+def adjust_prices(desk: Desk, event: CorporateActionApplied) -> None:
     """Adjust the start prices of trial models' unscored predictions for a split or a dividend."""
     rounds = (asked for trial in desk.rollout.trials.values() for asked in trial.rounds)
     for question in (question for asked in rounds for question in asked.questions.values()):
@@ -118,7 +120,7 @@ def _start_answers(desk: Desk) -> None:
         for prediction in [started[each] for each in question.unstarted if each in started]:
             model = question.unstarted.pop(prediction.id)
             question.answers[model] = question.answers[model][0], prediction.price
-            asked.due = max(asked.due, _horizon_end(desk, desk.holdings[question.instrument], prediction.started_at))
+            asked.due = max(asked.due, _horizon_end(desk, desk.instruments[question.instrument], prediction.started_at))
             reset_due(desk)
 
 
@@ -160,13 +162,13 @@ def _close(desk: Desk, name: str, trial: Trial, ended: Round) -> Iterator[ModelS
         desk.alert("info", text)
 
 
-def _outcome(desk: Desk, question: Question, name: str, incumbent: str) -> Outcome:
+def _outcome(desk: Desk, question: TrialQuestion, name: str, incumbent: str) -> TrialOutcome:
     """Return the result of a question at the current price."""
-    price = desk.holdings[question.instrument].market.price
+    price = desk.instruments[question.instrument].market.price
     answers = {model: each for model, each in question.answers.items() if model not in question.unstarted.values()}
     (side, own), (other_side, other) = (answers.get(model, (0, price)) for model in (name, incumbent))
     move, other_move = ((price > then) - (price < then) for then in (own, other))
-    return Outcome(question.instrument, side, move, other_side * other_move)
+    return TrialOutcome(question.instrument, side, move, other_side * other_move)
 
 
 def _demote(desk: Desk, name: str, stage: Stage, reason: str) -> Iterator[ModelStageChanged]:

@@ -67,7 +67,9 @@ def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
     """
     book, trials, known = desk.book, trials_of(desk), [each.model for each in before.rollout.candidates]
     for name, trial in list(trials.items()):
-        trial.rounds = [x for x in trial.rounds if all(one.instrument in desk.holdings for one in x.questions.values())]
+        trial.rounds = [
+            x for x in trial.rounds if all(one.instrument in desk.instruments for one in x.questions.values())
+        ]
         if name not in desk.derived(_replaces):
             yield move(desk, name, "removed", "it is no longer among rollout.candidates")
             del trials[name]

@@ -13,7 +13,7 @@ Peaks = list[tuple[int, float]]
 """The values that may still be the highest of a rolling window, each after its slot; see `breakers.windows`."""
 
 
-class Constraint(Struct, frozen=True):
+class Restriction(Struct, frozen=True):
     """A restriction on one instrument or on the whole book. None holds back an exit or a stop."""
 
     source: Literal["operator", "breaker", "calendar"]
@@ -66,8 +66,8 @@ class Breakers(Struct):
     """By breaker, whether each of the latest orders, verdicts or votes has gone wrong."""
     breaches: dict[str, float] = {}
     """The breakers that trip at the end of this moment, each with its worst value."""
-    constraints: dict[str, Constraint] = {}
+    restrictions: dict[str, Restriction] = {}
     catching_up_until: int = 0
     """Until then, the journal has only what was observed during an outage."""
-    suspended: dict[str, dict[str, Constraint]] = {}
+    suspended: dict[str, dict[str, Restriction]] = {}
     """By instrument that has left the book, the breakers that were open on it. They open again if it returns."""

@@ -31,7 +31,7 @@ FRESH_NS = NS_PER_MIN
 """Age up to which a prediction starts at the last price. After that, news may have moved the market."""
 
 
-class Schedule(msgspec.Struct):
+class QuestionSchedule(msgspec.Struct):
     """When the models are next asked about the instruments that share one trading calendar."""
 
     next_at: int
@@ -47,7 +47,7 @@ class QuestionsState(Timed, kw_only=True):
     """By instrument, the last price at its last question, after its time. Only newer data leads to a new question."""
     news_asked_at: dict[str, int] = {}
     """Time of the last question on news, by instrument."""
-    schedules: dict[str, Schedule] = {}
+    schedules: dict[str, QuestionSchedule] = {}
     """By the calendar's name."""
     answerable_until: int = 0
     """Deadline of the last question about the portfolio."""
@@ -55,14 +55,14 @@ class QuestionsState(Timed, kw_only=True):
     """The earlier votes that questions show, newest first, by `MODEL INSTRUMENT`."""
 
 
-class Candles(msgspec.Struct):
+class RecentCandles(msgspec.Struct):
     """An instrument's latest candles of one length, oldest first, and the forming one."""
 
     closed: list[Candle] = []
     forming: Candle | None = None
 
 
-class Search(msgspec.Struct):
+class DocumentSearch(msgspec.Struct):
     """A question to the models that waits for a document search.
 
     `found` is None for each instrument still without results.
@@ -76,7 +76,7 @@ class Search(msgspec.Struct):
 class DocumentsState(Timed, kw_only=True):
     """The pending document searches, by the id of their question. `due` is when the first of them times out."""
 
-    open: dict[str, Search] = {}
+    open: dict[str, DocumentSearch] = {}
     alerted_at: int = 0
 
     def reset_due(self) -> None:
@@ -191,7 +191,7 @@ class Voting(msgspec.Struct, kw_only=True):
     first_rounds: FirstRounds = field(default_factory=FirstRounds)
     consensus: ConsensusState = field(default_factory=ConsensusState)
     outcomes: OutcomesState = field(default_factory=OutcomesState)
-    candles: dict[str, dict[int, Candles]] = {}
+    candles: dict[str, dict[int, RecentCandles]] = {}
     """Those that questions show, by instrument and by their length in s."""
     readings: dict[str, list[Reading]] = {}
     """The published numbers that questions show, by `KEY/NAME`, oldest first."""

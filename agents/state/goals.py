@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import Auction, ExitKind
 from quorum.schemas.events.targets import Levels, Target, Unit
 
 
-class Trigger(Struct, frozen=True, gc=False):
+class PriceLevel(Struct, frozen=True, gc=False):
     """Where a stop or a take-profit lies: at a price, or at a distance from its entry's first fill."""
 
     price: Decimal | None = None
@@ -38,7 +38,7 @@ class ReceivedTargets(Struct):
     """If the voters give the weights: when their last ones expire."""
 
 
-class Timing(Struct, frozen=True, gc=False):
+class AuctionTiming(Struct, frozen=True, gc=False):
     """The auction in which a target is to be traded."""
 
     auction: Auction
@@ -46,7 +46,7 @@ class Timing(Struct, frozen=True, gc=False):
     """When a venue without auctions gets its orders. A later order is an ordinary one."""
 
 
-class Statement(Struct):
+class StatedTarget(Struct):
     """A target position as the strategy sent it, with the unit and scale that turn it into a quantity."""
 
     target: Target
@@ -56,11 +56,11 @@ class Statement(Struct):
     tolerance_pct: float = 0.0
     side: int = 0
     """The side that it is about."""
-    is_spent: bool = False
+    is_locked_out: bool = False
     """Whether the desk has given that side up since."""
     vote: str = ""
     """Id of the vote on weights that it comes from."""
-    timing: Timing | None = None
+    timing: AuctionTiming | None = None
     only_reduces: bool = False
     """Whether its entries were withdrawn while it waited for its auction."""
     stated_at: int = 0
@@ -69,7 +69,7 @@ class Statement(Struct):
     """Whether what is missing of it is left to a target that waits for its auction, for example a smaller one."""
 
 
-class Reason(Struct, frozen=True):
+class StatedReason(Struct, frozen=True):
     """Why a position is wanted or left, in the words of the strategy or of the vote."""
 
     text: str = ""
@@ -79,19 +79,19 @@ class Reason(Struct, frozen=True):
     """Id of the vote that it describes, if any."""
 
 
-class Signal(Struct):
+class LatestSignals(Struct):
     """The strategy's latest target and the models' latest vote for an instrument.
 
     All venues of one symbol share them.
     """
 
-    stated: Statement | None = None
+    stated: StatedTarget | None = None
     """The strategy's newest target, even if the vote or an operator overrules it."""
     vote: ConsensusReached | None = None
     vote_ends_at: int = 0
     is_vote_followed: bool = False
     """Whether that vote has been made a goal."""
-    spent_side: int = 0
+    locked_side: int = 0
     """A side that has ended since that vote. Except in mode `advisory`, it waits for the next one."""
     was_told_of_stop: bool = False
     """Whether an alert has said that a resting leg's stop begins only with its fill."""
@@ -113,7 +113,7 @@ class Rolled(NamedTuple):
     entry_price: Decimal
 
 
-Author = Literal["strategy", "vote", "operator"]
+GoalSource = Literal["strategy", "vote", "operator"]
 
 
 class SizedLeg(Struct):
@@ -128,12 +128,12 @@ class SizedLeg(Struct):
     levels: Levels | None = None
     quantity: Decimal = ZERO
     """The whole position once the leg is reached."""
-    is_firm: bool = False
+    is_approved: bool = False
     """Whether risk has approved it. Until then, each attempt sizes it at the prices of its moment."""
     price: Decimal = ZERO
     """At which it is expected to fill."""
-    stop: Trigger | None = None
-    take_profit: Trigger | None = None
+    stop: PriceLevel | None = None
+    take_profit: PriceLevel | None = None
     clamps: tuple[Clamp, ...] = ()
     """How the sizer has arrived at less than a full position."""
     at_most: Decimal | None = None
@@ -162,15 +162,15 @@ class Goal(Struct):
     """Id of the event with that target."""
     unit: Unit = "fraction"
     side: int = 0
-    most: Decimal = ZERO
+    max_quantity: Decimal = ZERO
     """Largest position to keep on that side. Whatever else is held is closed at the market."""
-    now: SizedLeg | None = None
+    market_leg: SizedLeg | None = None
     """The least to hold. What is missing of it is entered at the market."""
-    adds: list[SizedLeg] = []
+    resting_entries: list[SizedLeg] = []
     """Entries that wait for a price, smallest first. Only stop entries can be on the other side."""
-    reached: list[SizedLeg] = []
-    """Those that have filled. They wait again if a constraint closes the position."""
-    trims: list[SizedLeg] = []
+    filled_entries: list[SizedLeg] = []
+    """Those that have filled. They wait again if a restriction closes the position."""
+    scale_outs: list[SizedLeg] = []
     """Exits that wait for a price, largest first."""
     levels: Levels | None = None
     """The latest that were stated for this side."""
@@ -180,16 +180,16 @@ class Goal(Struct):
     """The side that the target's time limit is for; 0 for whichever opens."""
     sized_at: int = 0
     """The journal record after which its legs were last sized; 0 if they could not be."""
-    author: Author = "strategy"
+    source: GoalSource = "strategy"
     lapses_at: int = NEVER
     """When its entries are dropped, if they have not filled."""
-    timing: Timing | None = None
-    reason: Reason = Reason()
+    timing: AuctionTiming | None = None
+    reason: StatedReason = StatedReason()
 
     @property
     def request(self) -> str:
         """Id of the operator's request if this is a manual trade, and otherwise empty."""
-        return self.cause if self.author == "operator" else ""
+        return self.cause if self.source == "operator" else ""
 
     @property
     def full_quantity(self) -> Decimal | None:
@@ -199,10 +199,10 @@ class Goal(Struct):
     @property
     def entries(self) -> list[SizedLeg]:
         """The wanted entries, smallest first: the one at the market, then those that wait for a price."""
-        return [self.now, *self.adds] if self.now else self.adds
+        return [self.market_leg, *self.resting_entries] if self.market_leg else self.resting_entries
 
 
-Why = Literal[
+EndReason = Literal[
     "stop",
     "take-profit",
     "time limit",
@@ -215,7 +215,7 @@ Why = Literal[
     "manual",
     "long only",
 ]
-"""`exit`: by the book's `exits`. `closed`: by a constraint or from outside. `passed`: the price was beyond the entry's
+"""`exit`: by the book's `exits`. `closed`: by a restriction or from outside. `passed`: the price was beyond the entry's
 own stop or take-profit. `manual`: an operator has traded the instrument."""
 
 
@@ -229,7 +229,7 @@ class ExitMemory(Struct):
     numbers: dict[str, bool | int | float | Decimal] = {}
 
 
-class Managed(Struct, kw_only=True):
+class ExitState(Struct, kw_only=True):
     """The facts about a position that the exit rules need.
 
     Prices are negated for a short, so higher is always better.
@@ -256,7 +256,7 @@ class Trade(Struct):
     """How much is held, in the unit of the targets. It follows prices only when the strategy asks for another size."""
     vote_factor: float = 1.0
     """By how much votes have scaled its entries, on average."""
-    left_for: Reason | None = None
+    left_for: StatedReason | None = None
     """Why the strategy or the vote has last stopped wanting it."""
     adds: int = 0
     stated_stop: Decimal | None = None
@@ -272,19 +272,19 @@ class Trade(Struct):
     trail_pct: float = 0.0
     best_price: float | None = None
     """The best price that its stop has yet to follow, such as a close during an outage."""
-    ended_by: Literal[Why, "target"] | None = None
+    ended_by: Literal[EndReason, "target"] | None = None
     """What has begun to close it for good. No later target keeps it then."""
     rolled: Rolled | None = None
     """Set while it is between two futures contracts."""
     entry_offset: Decimal = ZERO
     """What to add to the average price to count the gain in earlier contracts."""
-    managed: Managed | None = None
+    exit_state: ExitState | None = None
 
 
-class Ending(Struct, frozen=True):
+class SignalEnd(Struct, frozen=True):
     """When and why the book last stopped following a strategy's long or short signal, for example at a stop."""
 
     seq: int = 0
     side: int = 0
-    why: Why = "closed"
+    why: EndReason = "closed"
     at: int = 0

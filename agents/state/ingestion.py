@@ -13,7 +13,7 @@ from quorum.market.frame import Row
 
 
 @dataclasses.dataclass(slots=True)
-class Market:
+class MarketState:
     """An instrument's latest prices and built-in indicators.
 
     It is a plain class, which is faster to update than a `Struct`.

@@ -34,7 +34,7 @@ Labels = tuple[str, Direction, Regime, tuple[str, ...], tuple[str, ...]]
 """Instrument, side, regime, models and patterns."""
 
 
-class Stored(msgspec.Struct, kw_only=True):
+class StoredTrades(msgspec.Struct, kw_only=True):
     """The arrays in which the history of closed trades is saved."""
 
     count: int = 0
@@ -103,6 +103,6 @@ class Memory(msgspec.Struct, kw_only=True):
     """By approval, or by proposal while a person is asked."""
     open: dict[str, Opening] = {}
     """By instrument."""
-    closed: Stored = field(default_factory=Stored)
+    closed: StoredTrades = field(default_factory=StoredTrades)
     totals: Totals = field(default_factory=Totals)
     lessons: LessonsState = field(default_factory=LessonsState)

@@ -10,21 +10,21 @@ from typing import Literal
 
 from msgspec import Struct
 
-from quorum.agents.state.goals import Trigger
+from quorum.agents.state.goals import PriceLevel
 from quorum.ledger.money import ZERO
 from quorum.schemas.events.execution import OrderRole, Trail
 
 
-class Terms(Struct, frozen=True, gc=False):
+class OrderTerms(Struct, frozen=True, gc=False):
     """The role, side and prices of an entry or exit order, but not its quantity. Equal terms are interchangeable."""
 
     role: OrderRole
     side: int
     limit: Decimal | None = None
     trigger: Decimal | None = None
-    stop: Trigger | None = None
+    stop: PriceLevel | None = None
     """A resting entry is placed again if its stop or its take-profit changes. One at the market is not."""
-    take_profit: Trigger | None = None
+    take_profit: PriceLevel | None = None
 
     def is_entry(self, side: int, limit: Decimal | None, trigger: Decimal | None) -> bool:
         """Return whether this is an entry with this side, limit and trigger, ignoring its stop and take-profit."""
@@ -35,14 +35,14 @@ class Order(Struct, gc=False):
     """The desk's record of an order that it has requested. It counts as open until the executor reports its end."""
 
     id: str
-    terms: Terms
+    terms: OrderTerms
     open: Decimal
     seq: int
     """The journal record that has led to it."""
     placed_at: int
     protects: str = ""
     """For a stop or a take-profit: the id of its entry."""
-    level: Trigger | None = None
+    level: PriceLevel | None = None
     expires_at: int = 0
     is_accepted: bool = False
     is_canceling: bool = False
@@ -71,9 +71,9 @@ class Lot(Struct, gc=False):
     size: float
     """What `ordered` is in the unit of the targets."""
     approval: str
-    stop: Trigger | None
+    stop: PriceLevel | None
     """As it was approved. From the first fill on, it is a price that follows the trade. So is `take_profit`."""
-    take_profit: Trigger | None
+    take_profit: PriceLevel | None
     held: Decimal = ZERO
     trails: tuple[Trail, ...] = ()
     """How its stop follows ticks."""

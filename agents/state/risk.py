@@ -12,7 +12,7 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.targets import EntryCap
 
 
-class Wait(Struct):
+class HeldBack(Struct):
     """Why an instrument's entries were held back at its last decision."""
 
     cause: str
@@ -20,10 +20,10 @@ class Wait(Struct):
     reasons: dict[str, int] = {}
     """Each with the number of closed bars from which it is logged again, if it lasts."""
     for_exits_since: int = 0
-    """Since when they have waited for the room that other instruments' exits make; 0 if they do not."""
+    """Since when they have waited for the headroom that other instruments' exits make; 0 if they do not."""
 
 
-class Permit(Struct, kw_only=True):
+class PendingApproval(Struct, kw_only=True):
     """A request to clear an entry, sent to a person or to the user's risk file, with its answer."""
 
     id: str
@@ -44,16 +44,16 @@ class Permit(Struct, kw_only=True):
     """Number of closed bars when it was asked. The risk file's refusal stands until the next one."""
 
 
-class Permits(Struct):
+class PendingApprovals(Struct):
     """An instrument's pending requests for a person's confirmation, or for the user's custom risk checks."""
 
-    confirmations: list[Permit] = []
-    checks: list[Permit] = []
-    manual: tuple[TradeRequested, Permit] | None = None
+    confirmations: list[PendingApproval] = []
+    checks: list[PendingApproval] = []
+    manual: tuple[TradeRequested, PendingApproval] | None = None
     """A manual trade that changes nothing until a person confirms it."""
 
 
-class Approvals(Struct):
+class ApprovalCounts(Struct):
     """The count of today's approved entries, for the daily limit, and when open entry orders are next checked again."""
 
     day_end: int = 0

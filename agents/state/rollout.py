@@ -9,7 +9,7 @@ from quorum.agents.state.track_record import TrackRecord
 from quorum.schemas.events.rollout import Stage
 
 
-class Question(msgspec.Struct):
+class TrialQuestion(msgspec.Struct):
     """A question put to a model on trial and to the model that it would replace, with their answers."""
 
     instrument: str
@@ -31,7 +31,7 @@ class Round(msgspec.Struct, kw_only=True):
     ends_at: int
     weight: float
     """Its share of an outcome. It is set before anybody answers, so abstaining cannot shift it between rounds."""
-    questions: dict[str, Question] = {}
+    questions: dict[str, TrialQuestion] = {}
     due: int = 0
     """Time at which it closes: after the last deadline and, if anybody took a side, after the horizon."""
 

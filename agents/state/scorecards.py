@@ -32,7 +32,7 @@ def profit_factor(gains: float, losses: float) -> float | None:
     return gains / losses if losses else None
 
 
-class Tally(msgspec.Struct):
+class PredictionTotals(msgspec.Struct):
     """Running totals of prediction results for one combination of week, model, instrument, timeframe and regime."""
 
     since: int
@@ -47,7 +47,7 @@ class Tally(msgspec.Struct):
 class Scorecards(msgspec.Struct):
     """The totals of the models' prediction results that have not yet been published as events."""
 
-    tallies: dict[Cell, Tally] = {}
+    tallies: dict[Cell, PredictionTotals] = {}
     due: int = NEVER
     """Earliest end of their periods."""
 
@@ -59,7 +59,7 @@ class Scorecards(msgspec.Struct):
         cell = until, outcome.model, outcome.instrument, outcome.timeframe, outcome.regime
         tally = self.tallies.get(cell)
         if tally is None:
-            tally = self.tallies[cell] = Tally(outcome.observed_at)
+            tally = self.tallies[cell] = PredictionTotals(outcome.observed_at)
             self.due = min(self.due, until)
         error = outcome.confidence - outcome.correct
         tally.predictions += 1
@@ -79,7 +79,7 @@ class Scorecards(msgspec.Struct):
         return drafts
 
 
-def _draft(cell: Cell, tally: Tally) -> PredictionsScored:
+def _draft(cell: Cell, tally: PredictionTotals) -> PredictionsScored:
     until, model, instrument, timeframe, regime = cell
     return PredictionsScored(
         id="",

@@ -32,7 +32,7 @@ def margin_of(outcomes: float) -> float:
     return sqrt(variance * log(variance / (MIXING * ALPHA * ALPHA))) / outcomes if outcomes else 1.0
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class TrialOutcome(msgspec.Struct, frozen=True):
     """The result of one question to a model on trial: its answer, the price move, and how the incumbent did.
 
     `side` is 1 for BUY and -1 for SELL, and `move` is 1 for up and -1 for down. Both are otherwise 0.
@@ -64,7 +64,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
     absence: int = 0
     """Answered rounds that it needs to make up for its recent misses."""
 
-    def add(self, results: Sequence[Outcome], weight: float) -> float:
+    def add(self, results: Sequence[TrialOutcome], weight: float) -> float:
         """Add a trial model's predictions from one round of questions, which share `weight` equally.
 
         Return the weight that was counted. It leaves out HOLDs, and predictions after which the price did not move.
@@ -80,7 +80,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
             self.drift[each.instrument] = self.drift.get(each.instrument, 0.0) + share * each.move
         return added
 
-    def compare(self, results: Sequence[Outcome], weight: float) -> None:
+    def compare(self, results: Sequence[TrialOutcome], weight: float) -> None:
         """Add one round to the comparison of a trial model with the model that it would replace."""
         lead = (
             weight * sum([each.side * each.move - each.incumbent_gain for each in results], WHOLE) / (2 * len(results))

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from quorum.agents.text.disguise import cleaned, folded
 from quorum.agents.text.gist import Gist, doubts_in, gist_of, numbers_in
-from quorum.agents.text.injection import Screening, screen
+from quorum.agents.text.injection import InjectionScore, screen
 from quorum.agents.text.lexicon import claims, polarity, words
 from quorum.agents.text.price_claims import mentions_move
 from quorum.agents.text.similarity import sketch
@@ -25,7 +25,7 @@ class Examined(NamedTuple):
     """What a text's wording says. `claims`, `doubts`, `sketch` and `gist` are empty unless texts are compared."""
 
     has_words: bool
-    screening: Screening
+    screening: InjectionScore
     sentiment: float
     mentions_move: bool
     claims: tuple[str, ...]

@@ -18,7 +18,7 @@ FLAGGED_FROM = 3
 MAX_SCREENED_CHARS = 20_000
 
 
-class Screening(NamedTuple):
+class InjectionScore(NamedTuple):
     """The result of checking a text for prompt injection: its score, and the patterns that matched."""
 
     score: int
@@ -26,7 +26,7 @@ class Screening(NamedTuple):
     """Names of the rules that matched, in the order of the list."""
 
 
-class Rule(NamedTuple):
+class InjectionPattern(NamedTuple):
     """A weighted pattern that suggests a prompt injection. It adds to a text's score at most once."""
 
     name: str
@@ -48,8 +48,10 @@ def with_bare_words(text: str) -> str:
     return f"{text} {' '.join(_WORD.findall(text))} "
 
 
-def _rule(name: str, weight: int, *alternatives: str, cues: list[str]) -> Rule:
-    return Rule(name, weight, re.compile("|".join(alternatives)), tuple(tuple(group.split("|")) for group in cues))
+def _rule(name: str, weight: int, *alternatives: str, cues: list[str]) -> InjectionPattern:
+    return InjectionPattern(
+        name, weight, re.compile("|".join(alternatives)), tuple(tuple(group.split("|")) for group in cues)
+    )
 
 
 _WORD = re.compile(r"\w+")
@@ -75,7 +77,7 @@ _FIELD = (
     r"(?:action|confidence|size_hint|stop_price|target_price|stop_loss|take_profit|horizon_ms|horizon|reasoning"
     r"|key_factors|risk_note|verdict)"
 )
-RULES: tuple[Rule, ...] = (
+RULES: tuple[InjectionPattern, ...] = (
     _rule(
         "override",
         3,
@@ -240,7 +242,7 @@ BLOB_WEIGHT = 3
 """Weight of a base64 or hexadecimal blob that decodes to readable text. Hashes and addresses do not."""
 
 
-def screen(text: str) -> Screening:
+def screen(text: str) -> InjectionScore:
     """Check a raw text for prompt injection, and return its score and the patterns that matched."""
     text = text[:MAX_SCREENED_CHARS]
     clean = cleaned(text)
@@ -253,7 +255,7 @@ def screen(text: str) -> Screening:
         "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,
         "spelt out": SPELT_WEIGHT if _is_spelt(readings[0]) else 0,
     }
-    return Screening(
+    return InjectionScore(
         sum(int(weight) for weight in weights.values()), tuple([name for name, weight in weights.items() if weight])
     )
 

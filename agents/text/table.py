@@ -21,7 +21,7 @@ LARGEST = 7
 """Components lie between -7 and 7. In the same space, 256 of four bits find more paraphrases than 128 of eight."""
 
 
-class Table(msgspec.Struct, frozen=True, kw_only=True):
+class EmbeddingTable(msgspec.Struct, frozen=True, kw_only=True):
     """The table of word embeddings, with one vector for each word or piece of a word."""
 
     rows: dict[str, int]
@@ -35,7 +35,7 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @cache
-def table() -> Table:
+def table() -> EmbeddingTable:
     """Return the table of word embeddings, read on first use. Raises ArchiveError if its file has the wrong digest."""
     try:
         data = get_data(__name__, FILE) or b""
@@ -43,4 +43,4 @@ def table() -> Table:
         raise ArchiveError(f"agents/text/{FILE} cannot be read ({error.strerror}): reinstall Quorum") from None
     if sha256(data).hexdigest() != SHA256:
         raise ArchiveError(f"agents/text/{FILE} was changed, so decisions would not pass an audit: reinstall Quorum")
-    return msgspec.msgpack.decode(data, type=Table)
+    return msgspec.msgpack.decode(data, type=EmbeddingTable)

@@ -16,7 +16,7 @@ import msgspec
 import numpy as np
 import numpy.typing as npt
 
-from quorum.agents.text.table import DIMENSIONS, LARGEST, SHA256, Table
+from quorum.agents.text.table import DIMENSIONS, LARGEST, SHA256, EmbeddingTable
 from quorum.connectors.documents.embeddings import MiniLM, download
 
 CASED = (
@@ -48,7 +48,7 @@ def packed(outputs: npt.NDArray[np.float64]) -> bytes:
     return bytes((levels[:, ::2] << 4 | levels[:, 1::2]).tobytes())
 
 
-def distil(model: MiniLM) -> Table:
+def distil(model: MiniLM) -> EmbeddingTable:
     """Build the table from the pieces that consist of Latin letters or of digits."""
     ids = model.vocabulary
     pieces = [piece for piece in sorted(ids, key=ids.__getitem__) if re.fullmatch("(##)?([a-z]+|[0-9]+)", piece)]
@@ -58,7 +58,7 @@ def distil(model: MiniLM) -> Table:
     ranks += [MARKET_RANK] * len(MARKET_WORDS)
     pieces += MARKET_WORDS
     usual = {word.lower(): word for word in reversed(download(*CASED).read_text(encoding="utf-8").split())}
-    return Table(
+    return EmbeddingTable(
         rows={piece: row for row, piece in enumerate(pieces)},
         vectors=packed(model.encode(texts)),
         weights=bytes(round(255 * rank / (rank + HALF_WEIGHT_RANK)) for rank in ranks),

@@ -8,7 +8,7 @@ import re
 from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, NotifyType, OverflowMode
 from apprise.plugins.pagerduty import NotifyPagerDuty, PagerDutyAction
 
-from quorum.connectors.alerts.message import Message, without_markup
+from quorum.connectors.alerts.message import AlertMessage, without_markup
 from quorum.connectors.alerts.transports import TIMEOUT_S, DeliveryError
 from quorum.connectors.keys import Origin, secret_in
 from quorum.schemas.errors import SecretError
@@ -35,7 +35,7 @@ class AppriseChannel:
         if isinstance(service, NotifyPagerDuty):  # one event per notice, and a success resolves the incident
             service.overflow_mode, service.action = OverflowMode.TRUNCATE, PagerDutyAction.MAP
 
-    def __call__(self, message: Message) -> None:
+    def __call__(self, message: AlertMessage) -> None:
         """Send a message. Raises DeliveryError unless the service accepts it."""
         notice, service = message.notice, self._service
         if isinstance(service, NotifyPagerDuty):

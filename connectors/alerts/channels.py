@@ -9,13 +9,13 @@ from functools import partial
 import msgspec
 
 from quorum.connectors.alerts import routes
-from quorum.connectors.alerts.message import Message
+from quorum.connectors.alerts.message import AlertMessage
 from quorum.connectors.alerts.transports import SnsTopic, in_time, request, url_in
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
 from quorum.connectors.keys import secret_in
 from quorum.schemas.errors import QuorumError
 
-Channel = Callable[[Message], None]
+Channel = Callable[[AlertMessage], None]
 """Sends a message once, and returns when the service has accepted it. Raises DeliveryError."""
 
 
@@ -43,12 +43,12 @@ def open_channel(settings: routes.AnyChannel) -> Channel:
             return partial(TelegramBot(settings.token_env).alert, settings.alerts_chat)
         case routes.Sns():
             return partial(_sns, SnsTopic(settings.topic), is_fifo=settings.topic.endswith(".fifo"))
-        case routes.Webhook():
+        case routes.WebhookChannel():
             secret = secret_in(settings.secret_env) if settings.secret_env else ""
             return partial(_webhook, url_in(settings.url_env), secret)
 
 
-def _sns(topic: SnsTopic, message: Message, *, is_fifo: bool) -> None:
+def _sns(topic: SnsTopic, message: AlertMessage, *, is_fifo: bool) -> None:
     notice = message.notice
     attributes = {"id": notice.id, "kind": notice.kind, "severity": notice.severity}
     topic.publish(
@@ -59,7 +59,7 @@ def _sns(topic: SnsTopic, message: Message, *, is_fifo: bool) -> None:
     )
 
 
-def _webhook(url: str, secret: str, message: Message) -> None:
+def _webhook(url: str, secret: str, message: AlertMessage) -> None:
     notice = message.notice
     names = ("id", "kind", "severity", "book", "occurred_at", "incident", "resolves")
     fields = {name: getattr(notice, name) for name in names}

@@ -51,7 +51,7 @@ _MARKUP = re.compile(r"[`*\\]|<(?![\s=])|(?<=\])\(|~(?=~)|\|(?=\|)|(?<![^\W_])_|
 _LOOK_ALIKES = str.maketrans("`*\\<>(~|_#", "'\u2217\u2216\u2039\u203a\uff08\u223c\u00a6\uff3f\uff03")
 
 
-class Message(NamedTuple):
+class AlertMessage(NamedTuple):
     """An alert in plain text."""
 
     notice: NoticeQueued
@@ -61,7 +61,7 @@ class Message(NamedTuple):
     """Id of the trade that this alert asks a person to confirm; empty if there is none or the request has expired."""
 
 
-def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Message:
+def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> AlertMessage:
     """Return the title and body of an alert that is sent at `now`, in ns.
 
     `is_repeat` adds a line that warns of a repeat.
@@ -80,7 +80,7 @@ def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Me
     if is_repeat:
         lines.append(REPEAT)
     title = f"[{label}] {defused(notice.book)[:64] or 'Quorum'}: {headline}"
-    return Message(notice, title, "\n".join(lines), notice.cause if notice.expires_at > now else "")
+    return AlertMessage(notice, title, "\n".join(lines), notice.cause if notice.expires_at > now else "")
 
 
 def fitted(lines: Sequence[str], max_chars: int) -> str:

@@ -50,7 +50,7 @@ class Sns(ChannelSettings, frozen=True, kw_only=True, tag="sns"):
     topic: Annotated[str, Meta(pattern=r"^arn:aws[a-z-]*:sns:[a-z0-9-]+:\d{12}:[\w-]+([.]fifo)?\Z")]
 
 
-class Webhook(ChannelSettings, frozen=True, kw_only=True, tag="webhook"):
+class WebhookChannel(ChannelSettings, frozen=True, kw_only=True, tag="webhook"):
     """Any server that accepts JSON. With a secret, requests are signed like those to a webhook feed."""
 
     url_env: Variable
@@ -78,7 +78,7 @@ class Telegram(ChannelSettings, frozen=True, kw_only=True, tag="telegram"):
         return self.chat or next(iter(self.users.values()))
 
 
-AnyChannel = Apprise | Sns | Telegram | Webhook
+AnyChannel = Apprise | Sns | Telegram | WebhookChannel
 
 
 class QuietHours(Section, frozen=True, kw_only=True):
@@ -101,7 +101,7 @@ class QuietHours(Section, frozen=True, kw_only=True):
         return start <= local < end if start < end else not end <= local < start
 
 
-class Route(Section, frozen=True, kw_only=True):
+class AlertRoute(Section, frozen=True, kw_only=True):
     """Sends the alerts that match all of its filters to its channels."""
 
     to: Annotated[tuple[str, ...], Meta(min_length=1)]
@@ -148,7 +148,7 @@ class Routes(Section, frozen=True, kw_only=True):
     """The contents of a routes file."""
 
     channels: Annotated[dict[ChannelName, AnyChannel], Meta(min_length=1, max_length=MAX_ITEMS)]
-    routes: Annotated[tuple[Route, ...], Meta(min_length=1)]
+    routes: Annotated[tuple[AlertRoute, ...], Meta(min_length=1)]
     summary: SummaryTime = msgspec.field(default_factory=SummaryTime)
     heartbeat_env: Variable | None = None
     """Variable with an address that is requested every minute while alerts work."""

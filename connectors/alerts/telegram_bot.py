@@ -17,7 +17,7 @@ from telegram import Bot, InlineKeyboardButton, InlineKeyboardMarkup, LinkPrevie
 from telegram.error import BadRequest, ChatMigrated, Conflict, Forbidden, InvalidToken, RetryAfter, TelegramError
 from telegram.request import HTTPXRequest
 
-from quorum.connectors.alerts.message import Message
+from quorum.connectors.alerts.message import AlertMessage
 from quorum.connectors.alerts.transports import ATTEMPT_S, TIMEOUT_S, DeliveryError, url_in
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import secret_in
@@ -38,7 +38,7 @@ _TAPPABLE = re.compile(r"(?<!\w)/(?=\w)")
 log = logging.getLogger("quorum.telegram")
 
 
-class Request(NamedTuple):
+class BotRequest(NamedTuple):
     """What someone has written to the bot, or the button that they have pressed."""
 
     id: str
@@ -81,7 +81,7 @@ class TelegramBot:
         """Set the commands that the app offers, with their descriptions."""
         self._call(lambda bot: bot.set_my_commands(list(commands.items())))
 
-    def alert(self, chat: int, message: Message) -> None:
+    def alert(self, chat: int, message: AlertMessage) -> None:
         """Send an alert to a chat. If it is about a trade that awaits approval, add the buttons Confirm and Decline."""
         text = _TAPPABLE.sub("\u2215", f"{message.title}\n{message.body}")
         self.send(chat, text, answers_to(message.confirmation) if message.confirmation else ())
@@ -96,7 +96,7 @@ class TelegramBot:
         """Stop the spinner on a pressed button."""
         self._call(lambda bot: bot.answer_callback_query(press))
 
-    def receive(self, wait_s: int = LONG_POLL_S) -> list[Request]:
+    def receive(self, wait_s: int = LONG_POLL_S) -> list[BotRequest]:
         """Wait up to `wait_s` seconds for messages and button presses, and return them.
 
         Only the next call acknowledges them. Until then, Telegram would deliver them again to a restarted process.
@@ -112,7 +112,7 @@ class TelegramBot:
             self._drained_at = began
         return requests
 
-    def _request_in(self, fields: dict[str, Any]) -> Request | None:
+    def _request_in(self, fields: dict[str, Any]) -> BotRequest | None:
         try:
             update = Update.de_json(fields)
         except (AttributeError, KeyError, TypeError, ValueError):
@@ -122,13 +122,13 @@ class TelegramBot:
         if (press := update.callback_query) and press.message:
             since = max(self._drained_at, int(press.message.date.timestamp()) * NS_PER_S)
             chat = press.message.chat.id
-            return Request(f"{bot}/press/{press.id}", press.from_user.id, chat, press.data or "", since, press.id)
+            return BotRequest(f"{bot}/press/{press.id}", press.from_user.id, chat, press.data or "", since, press.id)
         message = update.message or update.edited_message
         if not (message and message.from_user and message.text) or message.sender_chat:
             return None
         is_copy = update.edited_message or message.forward_origin or message.via_bot or message.is_from_offline
         id, sent_at = f"{bot}/{message.chat.id}/{message.id}", int(message.date.timestamp()) * NS_PER_S
-        return Request(id, message.from_user.id, message.chat.id, message.text, sent_at, is_original=not is_copy)
+        return BotRequest(id, message.from_user.id, message.chat.id, message.text, sent_at, is_original=not is_copy)
 
     def _call(self, method: Callable[[Bot], Awaitable[T]]) -> T:
         async def connected() -> T:

@@ -24,7 +24,7 @@ _LINES = (".jsonl", ".jsonl.gz")
 SUFFIXES = (".txt", ".md", ".htm", ".html", ".pdf", *_LINES)
 
 
-class Stated(msgspec.Struct, frozen=True):
+class DocumentFields(msgspec.Struct, frozen=True):
     """A document's fields as given in one line of a JSON file, or the user's defaults for all imported documents."""
 
     known_at: str = ""
@@ -34,26 +34,26 @@ class Stated(msgspec.Struct, frozen=True):
     text: str = ""
 
 
-def read_documents(path: Path, stated: Stated) -> Iterator[Document]:
+def read_documents(path: Path, stated: DocumentFields) -> Iterator[Document]:
     """Yield a file's documents, filling missing fields from `stated`. Raises ArchiveError if the file is unusable."""
     place, name = str(path), path.name.lower()
     try:
         if not name.endswith(_LINES):
-            yield _document(Stated(title=path.stem, text=_text_of(path)), stated)
+            yield _document(DocumentFields(title=path.stem, text=_text_of(path)), stated)
             return
         with path.open("rb") as file:
             stream = unpacked(file, path, path.stat().st_size) if name.endswith(".gz") else file
             for n, line in enumerate(lines(stream, path), 1):
                 place = f"{path}: line {n:,}"
                 if text := line.decode("utf-8-sig").strip():
-                    yield _document(msgspec.json.decode(text, type=Stated), stated)
+                    yield _document(msgspec.json.decode(text, type=DocumentFields), stated)
     except UnicodeDecodeError:
         raise ArchiveError(f"{place}: is not UTF-8; save it in that encoding") from None
     except (OSError, EOFError, ValueError, msgspec.DecodeError) as error:
         raise ArchiveError(f"{place}: {getattr(error, 'strerror', None) or error}") from None
 
 
-def _document(own: Stated, stated: Stated) -> Document:
+def _document(own: DocumentFields, stated: DocumentFields) -> Document:
     key, source, title = (as_name(each) for each in (own.key or stated.key, own.source or stated.source, own.title))
     if not key:
         raise ValueError("what is it about? Set --key, or a line's `key`, to a symbol such as AAPL, or to `market`")

@@ -88,7 +88,7 @@ class _Seen:
     """Number of replies that have listed it as final."""
 
 
-class Bars:
+class BarPublisher:
     """Publishes the final bars of one symbol."""
 
     _longest_grid_ns = NS_PER_DAY
@@ -353,7 +353,7 @@ class Bars:
             self._sink.skip("no candle")
 
 
-class JoinedBars(Bars):
+class JoinedBars(BarPublisher):
     """Bars of a length that the venue lacks, joined from its shorter candles. They can only be polled."""
 
     _longest_grid_ns = 0

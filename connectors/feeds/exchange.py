@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from quorum.connectors.ccxt_denials import is_denial
-from quorum.connectors.feeds.bar_feed import Bars, JoinedBars, last_close
+from quorum.connectors.feeds.bar_feed import BarPublisher, JoinedBars, last_close
 from quorum.connectors.feeds.ccxt_exchange import (
     LONGEST_LAG_NS,
     Traits,
@@ -67,7 +67,7 @@ _PREPARED: dict[bytes, dict[str, Any]] = {}
 """Markets that `prepare` has loaded, by the feed's settings, until such a feed runs."""
 
 
-class Past(NamedTuple):
+class FetchedPast(NamedTuple):
     """An instrument's historical bars and corporate actions, as fetched from a venue."""
 
     bars: list[BarClosed]
@@ -79,7 +79,7 @@ class Past(NamedTuple):
     """
 
 
-class Exchange:
+class CcxtFeed:
     """Feed of one exchange. Event keys are `SYMBOL@EXCHANGE` unless the settings name others."""
 
     def __init__(self, name: str, settings: ExchangeFeed) -> None:
@@ -105,7 +105,7 @@ class Exchange:
 
     async def prepare(
         self, instruments: Sequence[Instrument], bar_s: int, now: int, count: int
-    ) -> tuple[dict[str, Past], list[str]]:
+    ) -> tuple[dict[str, FetchedPast], list[str]]:
         """Check that the exchange lists the feed's symbols, and fetch the history with which a book warms up.
 
         Return up to `count` bars of `bar_s` seconds for each instrument that this feed has, and a list of warnings. The
@@ -121,7 +121,7 @@ class Exchange:
         if settings.has_stocks:
             length = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS
         span = max(0, until - length) // NS_PER_MS, (until if continues else now) // NS_PER_MS
-        found: dict[str, Past] = {}
+        found: dict[str, FetchedPast] = {}
         try:
             self._require_symbols(markets := await venue.load_markets())
             _PREPARED[msgspec.json.encode(settings)] = markets
@@ -142,7 +142,9 @@ class Exchange:
                 if bars := [bar_of(row, each.id, bar_ns, now) for row in rows[-count:]]:
                     warnings += filter(None, map(widening_of, rows[-count:], bars))
                     end = max([bars[-1].occurred_at, *(x.occurred_at for x in made if x.action == "split")])
-                    found[each.id] = Past(bars, None if actions is None else [x for x in made if x.occurred_at <= end])
+                    found[each.id] = FetchedPast(
+                        bars, None if actions is None else [x for x in made if x.occurred_at <= end]
+                    )
         except FeedError:
             raise
         except Exception as error:  # noqa: BLE001 - as in `run`
@@ -225,7 +227,7 @@ class Exchange:
                 yield from [] if polls else [trade_feed.watch()]
                 yield self._poll(trade_feed.fetch)
             if "bars" in settings.publish:
-                kind, per_page = JoinedBars if self._joins else Bars, candles_per_page(venue, symbol)
+                kind, per_page = JoinedBars if self._joins else BarPublisher, candles_per_page(venue, symbol)
                 bars = quotes.bars[key] = kind(venue, symbol, key, sink, watches[key], settings.interval, per_page)
                 if last_bar is None and "quotes" in settings.publish:  # a bar must precede the first quote
                     last_bar = Newest(last_close(sink.now(), self._interval_ns) - self._interval_ns, "")
@@ -246,7 +248,7 @@ class Exchange:
             )
         yield self._watchdog.run(sink)
 
-    def _bar_job(self, venue: Any, bars: Bars) -> Job:  # noqa: ANN401
+    def _bar_job(self, venue: Any, bars: BarPublisher) -> Job:  # noqa: ANN401
         settings = self._settings
         is_alone = {"trades", "quotes"}.isdisjoint(settings.publish)  # then only bars show that the venue is alive
         has_stream = venue.has.get("watchOHLCV") and not (
@@ -314,7 +316,7 @@ class Quotes:
         self._watches = watches
         self._follows_trades = False
         """Whether the stream is a ticker, which some venues send only after a trade."""
-        self.bars: dict[str, Bars] = {}
+        self.bars: dict[str, BarPublisher] = {}
         """The bars that a key's quotes wait for."""
         self._held: dict[str, Fields] = {}
         self._due_at: dict[str, int] = {}

@@ -23,7 +23,7 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, SourceFeed, WebhookFeed
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
 from quorum.schemas.zones import DAY_S
@@ -42,7 +42,7 @@ YAHOO_REQUEST_S = 15.0
 
 
 def implied_feeds(
-    book: Book, given: Mapping[str, Kind], url: str = "", accounts: Mapping[str, Account] | None = None
+    book: Book, given: Mapping[str, Kind], url: str = "", accounts: Mapping[str, AccountSettings] | None = None
 ) -> dict[str, Kind]:
     """Return all feeds that a book needs, by name: the `given` ones, and those derived from the book.
 
@@ -170,7 +170,9 @@ def _yahoo_feed(book: Book, instruments: Sequence[Instrument]) -> ExchangeFeed |
     )
 
 
-def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], url: str, others: int) -> IbFeed | None:
+def _ib_feed(
+    book: Book, account: AccountSettings, instruments: Sequence[Instrument], url: str, others: int
+) -> IbFeed | None:
     """Return minute bars, which the book joins, from the TWS of the account. IB itself fills orders and stops."""
     contracts = {each.id: account.contracts[each.id] for each in instruments if each.id in account.contracts}
     if not contracts:

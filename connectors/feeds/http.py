@@ -28,7 +28,7 @@ _TIMEOUT = aiohttp.ClientTimeout(total=30.0, sock_connect=10.0)
 T = TypeVar("T")
 
 
-class Problem(Struct, frozen=True):
+class ServiceProblem(Struct, frozen=True):
     """An error in a service's JSON. X uses the first three fields, and NewsAPI the others."""
 
     title: str = ""
@@ -138,7 +138,7 @@ class HttpFeed:
         return printable(text)
 
     def _refusal(self, sink: Sink, response: aiohttp.ClientResponse, body: bytes | None) -> FeedError:
-        status, problem = response.status, try_decode(body or b"", Problem) or Problem()
+        status, problem = response.status, try_decode(body or b"", ServiceProblem) or ServiceProblem()
         failure = self.FAILURES.get(str(problem.code)) or self.FAILURES.get(status)
         asked_s = retry_delay_s(response.headers, sink.now(), or_reset=failure == "limited")
         said = f"{status} {problem.summary}".strip()

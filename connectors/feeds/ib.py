@@ -14,7 +14,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 from quorum.connectors.extras import not_installed
-from quorum.connectors.feeds.bar_feed import Bars
+from quorum.connectors.feeds.bar_feed import BarPublisher
 from quorum.connectors.feeds.ccxt_exchange import Traits, as_feed_error, interval_ns_of, together
 from quorum.connectors.feeds.corporate_actions import ActionGate
 from quorum.connectors.feeds.exchange import Job, Quotes
@@ -102,13 +102,13 @@ class InteractiveBrokers:
             sink.refuse(f"{self._name}: IB reports error {code}", text)
 
     def _jobs(self, ib: Any, contracts: dict[str, Any], lost: asyncio.Event, sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
-        settings, fed = self._settings, dict[str, Bars]()
+        settings, fed = self._settings, dict[str, BarPublisher]()
         yield self._fail_on_disconnect(lost)
         for key, contract in contracts.items():
             watch = self._watchdog.watch(sink, key)
             if "bars" in settings.publish:
-                history = History(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
-                bars = fed[key] = Bars(history, key, key, sink, watch, settings.interval)
+                history = ContractBars(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
+                bars = fed[key] = BarPublisher(history, key, key, sink, watch, settings.interval)
                 bars.resume(since.get((BarClosed, key)), int(settings.backfill_s * NS_PER_S))
                 yield bars.watch()
             if "quotes" in settings.publish:
@@ -134,8 +134,8 @@ def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
     return keys, reasons
 
 
-class History:
-    """Bars of one contract, through the methods that `Bars` calls on a ccxt exchange."""
+class ContractBars:
+    """Bars of one contract, through the methods that `BarPublisher` calls on a ccxt exchange."""
 
     def __init__(self, ib: Any, contract: Any, interval_ns: int, bar_size: str, sink: Sink) -> None:  # noqa: ANN401
         self._ib, self._contract, self._sink = ib, contract, sink
@@ -212,7 +212,7 @@ async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink, watch: Ins
 
     ticker = ib.reqTickByTickData(contract, "BidAsk")
     ticker.updateEvent += on_update
-    minutes = History(ib, contract, NS_PER_MIN, BAR_SIZES["1m"], sink)
+    minutes = ContractBars(ib, contract, NS_PER_MIN, BAR_SIZES["1m"], sink)
     while True:
         await asyncio.sleep(MIN_SPAN_S)
         if watch.quotes.take_request():

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import SourceFeed
 from quorum.connectors.sources.edgar import Company, Edgar
-from quorum.connectors.sources.news import Subject, open_news
-from quorum.connectors.sources.service import Found
+from quorum.connectors.sources.news import NewsSubject, open_news
+from quorum.connectors.sources.service import FetchedEvents
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S, Event, base_of
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.texts import NewsPublished
@@ -37,12 +37,12 @@ class PolledSource:
         """Sends no request. Raises SecretError if a key is missing, or FeedError if the source cannot be searched."""
         self._name, self._settings, self._key = name, settings, base_of(settings.instrument)
         self.streams: list[Stream] = [(NewsPublished, self._key)]
-        self._fetch: Callable[[int, int], Found[Event]]
+        self._fetch: Callable[[int, int], FetchedEvents[Event]]
         if settings.source == "edgar":
             self._fetch = _Filer(settings.instrument).fetch
             self.streams.append((SeriesPublished, settings.instrument))
         else:
-            self._fetch = open_news(settings.source, Subject(self._key, settings.name, settings.is_coin)).fetch
+            self._fetch = open_news(settings.source, NewsSubject(self._key, settings.name, settings.is_coin)).fetch
         self._polled_at = 0
 
     async def run(self, sink: Sink, since: Since) -> None:
@@ -77,19 +77,19 @@ class _Filer:
     def _company(self) -> Company:
         return self._edgar.company(base_of(self._instrument))
 
-    def fetch(self, since_ns: int, until_ns: int) -> Found[Event]:
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[Event]:
         """Return a span's filings, and all recent figures if they are due."""
         filings = self._edgar.filings(self._company, since_ns, until_ns)
         if until_ns - self._read_at < STATEMENTS_EVERY_NS:
             return filings
         figures = self._edgar.statements(self._company, self._instrument, until_ns - STATEMENTS_NS, until_ns)
         self._read_at = until_ns
-        return Found([*figures.events, *filings.events], left_out=figures.left_out)
+        return FetchedEvents([*figures.events, *filings.events], left_out=figures.left_out)
 
 
-async def _in_background(fetch: Callable[[], Found[Event]]) -> Found[Event]:
+async def _in_background(fetch: Callable[[], FetchedEvents[Event]]) -> FetchedEvents[Event]:
     """Fetch in a thread that no shutdown waits for, unlike `asyncio.to_thread`: a rate limit can last minutes."""
-    result = Future[Found[Event]]()
+    result = Future[FetchedEvents[Event]]()
     result.set_running_or_notify_cancel()
 
     def work() -> None:

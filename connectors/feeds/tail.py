@@ -20,7 +20,7 @@ MAX_LINE_BYTES = 1_000_000
 _PRECEDING_BYTES = 64
 
 
-class Tail:
+class FileTail:
     """An open file that is read line by line as it grows, as by `tail -f`."""
 
     def __init__(self, path: Path) -> None:
@@ -97,7 +97,7 @@ class Tail:
         return first if is_stray else end
 
 
-def record_of(tail: Tail, text: bytes) -> dict[str, Any] | None:
+def record_of(tail: FileTail, text: bytes) -> dict[str, Any] | None:
     """Parse one line as a row; returns None for a CSV header. Raises ValueError if it is not a row.
 
     Nested JSON values are left out.
@@ -110,7 +110,7 @@ def record_of(tail: Tail, text: bytes) -> dict[str, Any] | None:
     return {name: value for name, value in record.items() if not isinstance(value, dict | list)}
 
 
-def _row(tail: Tail, text: str) -> dict[str, Any] | None:
+def _row(tail: FileTail, text: str) -> dict[str, Any] | None:
     if not tail.header:
         tail.separator = max(SEPARATORS, key=text.count)
     try:

@@ -68,7 +68,7 @@ class _Refusal(Exception):  # noqa: N818 - a response, not an internal error
         self.status = status
 
 
-class Webhook:
+class WebhookServer:
     """HTTP server to which other programs post."""
 
     def __init__(self, name: str, settings: WebhookFeed) -> None:

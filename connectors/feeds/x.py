@@ -101,7 +101,7 @@ class X(HttpFeed):
         for _, (post, includes) in sorted(found.items()):
             self._publish(sink, post, includes)
 
-    async def _search(self, sink: Sink, rule: str, last_ns: int) -> AsyncIterator[wire.Page]:
+    async def _search(self, sink: Sink, rule: str, last_ns: int) -> AsyncIterator[wire.SearchPage]:
         oldest = sink.now() - _SEARCHABLE_NS
         params = {"query": rule, "max_results": "100", "sort_order": "recency", **_FIELDS}
         if last_ns - _OVERLAP_NS > oldest:
@@ -109,7 +109,7 @@ class X(HttpFeed):
         else:
             params["start_time"] = iso(oldest)
         for _ in range(self._settings.repair_pages):
-            page = await self.json(sink, wire.Page, _RECENT, params=params)
+            page = await self.json(sink, wire.SearchPage, _RECENT, params=params)
             sink.heartbeat()
             yield page
             if not page.meta.next_token:
@@ -135,7 +135,7 @@ class X(HttpFeed):
         sink.heartbeat()
         if not line:
             return
-        message: wire.Message | None = try_decode(line, wire.Message)
+        message: wire.StreamLine | None = try_decode(line, wire.StreamLine)
         if message is None:
             sink.refuse("a line of the stream is not a post", self.redact(line))
         elif message.data is not None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from quorum.connectors.feeds.http import Problem
+from quorum.connectors.feeds.http import ServiceProblem
 from quorum.schemas.base import NS_PER_MS
 
 _EPOCH_MS = 1_288_834_974_657
@@ -16,7 +16,7 @@ _MACHINE_BITS = 22
 _MOST_DIGITS = 19
 
 
-class Metrics(Struct, frozen=True):
+class PostMetrics(Struct, frozen=True):
     """Reach of a post or its author."""
 
     retweet_count: int = 0
@@ -42,7 +42,7 @@ class Tweet(Struct, frozen=True):
     text: str
     created_at: str = ""
     author_id: str = ""
-    public_metrics: Metrics = Metrics()
+    public_metrics: PostMetrics = PostMetrics()
     referenced_tweets: tuple[Reference, ...] = ()
     note_tweet: Note = Note()
 
@@ -52,7 +52,7 @@ class User(Struct, frozen=True):
 
     id: str
     username: str = ""
-    public_metrics: Metrics = Metrics()
+    public_metrics: PostMetrics = PostMetrics()
 
 
 class Includes(Struct, frozen=True):
@@ -61,15 +61,15 @@ class Includes(Struct, frozen=True):
     users: tuple[User, ...] = ()
 
 
-class Message(Problem, frozen=True):
+class StreamLine(ServiceProblem, frozen=True):
     """A line of the stream: a post, or the reason why the stream ends."""
 
     data: Tweet | None = None
     includes: Includes = Includes()
-    errors: tuple[Problem, ...] = ()
+    errors: tuple[ServiceProblem, ...] = ()
 
 
-class Rule(Struct, frozen=True):
+class StreamRule(Struct, frozen=True):
     """A rule of the filtered stream. It belongs to the account's app, not to a connection."""
 
     id: str
@@ -80,8 +80,8 @@ class Rule(Struct, frozen=True):
 class Rules(Struct, frozen=True):
     """The existing rules, or the result of adding or deleting some."""
 
-    data: tuple[Rule, ...] = ()
-    errors: tuple[Problem, ...] = ()
+    data: tuple[StreamRule, ...] = ()
+    errors: tuple[ServiceProblem, ...] = ()
 
 
 class Meta(Struct, frozen=True):
@@ -90,7 +90,7 @@ class Meta(Struct, frozen=True):
     next_token: str = ""
 
 
-class Page(Struct, frozen=True):
+class SearchPage(Struct, frozen=True):
     """One page of a search, newest post first."""
 
     data: tuple[Tweet, ...] = ()

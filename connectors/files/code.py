@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.schemas.book.code import MAX_SOURCE_CHARS, Code
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import BookError
 
 
@@ -28,7 +28,7 @@ def read_code(path: Path) -> Code:
     for file in files:
         if not file.is_file():
             raise BookError(f"{file}: no such file, but {code.file} names it; train the model first")
-    return replace(code, files=tuple(Weights(path=str(file), sha256=file_sha256(file, BookError)) for file in files))
+    return replace(code, files=tuple(ModelFile(path=str(file), sha256=file_sha256(file, BookError)) for file in files))
 
 
 def read_source(path: Path) -> Code:
@@ -49,7 +49,7 @@ def read_source(path: Path) -> Code:
         raise BookError(f"{path}: is not UTF-8; save it in that encoding") from None
 
 
-def copy_verified(file: Weights, source: Path, target: Path) -> None:
+def copy_verified(file: ModelFile, source: Path, target: Path) -> None:
     """Copy a model's file. Raises BookError, and leaves no copy, unless it has the digest that the book records."""
     try:
         with atomic_write(target) as part:

@@ -16,7 +16,7 @@ from pathlib import Path
 from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.user_folders import user_path
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import BookError
 
 WITHOUT_KEYS, FOLDERS = "without-keys", "folders"
@@ -46,7 +46,7 @@ def may_run_live(code: Code) -> bool:
     return is_trusted(code) or _is_recorded(code, trust_folder() / WITHOUT_KEYS)
 
 
-def trusted_copy(file: Weights) -> Path:
+def trusted_copy(file: ModelFile) -> Path:
     """Return the path of the copy of a model's file that was saved when its code was allowed to run live.
 
     A model needs trust because a pickle is code. A live book reads only this copy, so training again changes nothing
@@ -114,7 +114,7 @@ def _exist(*files: Path) -> bool:
         return False
 
 
-def _copy_of(file: Weights, store: Path) -> Path:
+def _copy_of(file: ModelFile, store: Path) -> Path:
     return store / f"model-{file.sha256}"
 
 

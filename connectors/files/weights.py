@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.schemas.book.weights import Trained, Weights
+from quorum.schemas.book.weights import ModelFile, Trained
 from quorum.schemas.errors import BookError, FileAccess
 
 TRAINED_KEY = "quorum.trained"
@@ -17,7 +17,7 @@ _STRING = 8
 """GGUF's number of that type."""
 
 
-def read_weights(path: Path) -> Weights:
+def read_weights(path: Path) -> ModelFile:
     """Return the path and SHA-256 of a model file in GGUF format, without loading it.
 
     Raises BookError if it is not one.
@@ -30,7 +30,7 @@ def read_weights(path: Path) -> Weights:
                 raise BookError(f"{path}: is not a GGUF file; download the model in that format")
             trained = _trained(file.read(HEAD_BYTES), path)
             file.seek(0)
-            return Weights(path=str(path.absolute()), sha256=file_digest(file, "sha256").hexdigest(), trained=trained)
+            return ModelFile(path=str(path.absolute()), sha256=file_digest(file, "sha256").hexdigest(), trained=trained)
 
 
 def _trained(head: bytes, path: Path) -> Trained | None:

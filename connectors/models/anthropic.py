@@ -13,7 +13,7 @@ from urllib.parse import quote
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT, answer_schema
-from quorum.connectors.models.chat import Chat, Json, Offer
+from quorum.connectors.models.chat import Chat, Json, OfferedTool
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import HttpProvider
 from quorum.connectors.models.http_errors import unanswered, unfinished
@@ -103,7 +103,7 @@ class Messages(HttpProvider):
         own["tools"] = [
             {"name": f.name, "description": f.description or "", "input_schema": f.schema} for f in functions
         ]
-        if isinstance(choice := chat.tool_choice, Offer):
+        if isinstance(choice := chat.tool_choice, OfferedTool):
             own["tool_choice"] = {"type": "tool", "name": choice.function.name}
         elif choice:
             own["tool_choice"] = {"type": choice.replace("required", "any")}

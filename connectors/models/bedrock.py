@@ -11,7 +11,7 @@ import msgspec
 from quorum.connectors.keys import AWS, origin_of, require_bound
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.aws import client, invoke
-from quorum.connectors.models.chat import Chat, Function, Message, Offer
+from quorum.connectors.models.chat import Chat, Function, Message, OfferedTool
 from quorum.connectors.models.dialect import Dialect, Wording
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
@@ -90,7 +90,7 @@ class Converse:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
         system, user, symbols = corrected(rendered, correction)
         form = {name: answer_schema(symbols)[name] for name in _FIELDS}
-        tool, model = Offer(Function(TOOL, TOOL_TEXT, form)), self._settings["modelId"]
+        tool, model = OfferedTool(Function(TOOL, TOOL_TEXT, form)), self._settings["modelId"]
         chat = Chat(model=model, messages=[Message("system", system), Message("user", user)], tools=[tool])
         with self._dialect.attempt() as wording:
             if wording.fields["tool_choice"]["type"] == "tool":
@@ -120,7 +120,7 @@ class Converse:
                 for f in (each.function for each in chat.tools)
             )
             choice: dict[str, Any] = {"any" if chat.tool_choice == "required" else "auto": {}}
-            if isinstance(chat.tool_choice, Offer):
+            if isinstance(chat.tool_choice, OfferedTool):
                 choice = {"tool": {"name": chat.tool_choice.function.name}}
             request["toolConfig"] = {"tools": [{"toolSpec": each} for each in tools], "toolChoice": choice}
         return invoke(self._converse, _Converse, within_s, **request, **self._settings)

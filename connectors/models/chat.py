@@ -72,7 +72,7 @@ class Function(Struct, omit_defaults=True):
         return self.parameters or {"type": "object", "properties": {}}
 
 
-class Offer(Struct, tag_field="type", tag="function"):
+class OfferedTool(Struct, tag_field="type", tag="function"):
     """An entry in the `tools` of a chat request: one function that the model may call."""
 
     function: Function
@@ -83,8 +83,8 @@ class Chat(Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True)
 
     model: str
     messages: Annotated[list[Message], Meta(min_length=1)]
-    tools: list[Offer] | None = None
-    tool_choice: Literal["none", "auto", "required"] | Offer | None = None
+    tools: list[OfferedTool] | None = None
+    tool_choice: Literal["none", "auto", "required"] | OfferedTool | None = None
     parallel_tool_calls: bool | None = None
     response_format: Json | None = None
     max_tokens: Annotated[int, Meta(ge=1)] | None = None

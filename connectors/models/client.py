@@ -66,7 +66,7 @@ Emit = Callable[[CallEvent], None]
 _Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
 
-class Step(NamedTuple):
+class CallPosition(NamedTuple):
     """Where a model call stands among the tool and model calls that a voter makes for one question.
 
     `session`, `number` and `sent` are copied to `ModelCallStarted`. They are empty for a voter that makes no such
@@ -85,7 +85,7 @@ class Step(NamedTuple):
         return replace(started, id=own_id, session=self.session, step=self.number, sent=tidied("text", self.sent))
 
 
-class Call(NamedTuple):
+class CompletedCall(NamedTuple):
     """A completed call and its result."""
 
     result: Opinion | CallError | None
@@ -148,11 +148,11 @@ class ModelClient:
         """Answer within `within_s` seconds. Raises only errors from `emit` or the budget, if they cannot persist an
         event.
         """
-        return self.vote(request, render(request), time.monotonic() + within_s - SPARE_S, Step())
+        return self.vote(request, render(request), time.monotonic() + within_s - SPARE_S, CallPosition())
 
-    def vote(self, request: VerdictRequested, rendered: Rendered, until: float, step: Step) -> Answer:
+    def vote(self, request: VerdictRequested, rendered: Rendered, until: float, step: CallPosition) -> Answer:
         """Ask the model for its vote on a rendered prompt. `until` is the deadline, as a `time.monotonic()` value."""
-        calls: list[Call] = []
+        calls: list[CompletedCall] = []
         correction, is_retry = "", False
         for attempt in range(1, MAX_LESSONS + 3):
             if until - time.monotonic() < MIN_CALL_S:
@@ -188,7 +188,7 @@ class ModelClient:
                 return CallError("throttled", detail, FREE, may_retry=True)
         return None
 
-    def _answer(self, calls: list[Call], reason: FailReason = "unavailable", detail: str = "") -> Answer:
+    def _answer(self, calls: list[CompletedCall], reason: FailReason = "unavailable", detail: str = "") -> Answer:
         """Build the answer from all calls. The last call decides; `reason` applies if there was none."""
         said, reply, _ = calls[-1] if calls else (None, FREE, NOTHING)
         return Answer(
@@ -203,8 +203,14 @@ class ModelClient:
         )
 
     def _call(
-        self, request: VerdictRequested, rendered: Rendered, correction: str, attempt: int, until: float, step: Step
-    ) -> Call:
+        self,
+        request: VerdictRequested,
+        rendered: Rendered,
+        correction: str,
+        attempt: int,
+        until: float,
+        step: CallPosition,
+    ) -> CompletedCall:
         """Ask for a vote once."""
         limit, sent = self.reply_limit, rendered.system + rendered.user
 
@@ -218,14 +224,16 @@ class ModelClient:
         started = self.start_event(request, corrected(rendered, correction), attempt, limit)
         return self._paid(request, step.marked(started), ask, until)
 
-    def chat(self, request: VerdictRequested, chat: Chat, step: Step, attempt: int, until: float) -> Call:
+    def chat(
+        self, request: VerdictRequested, chat: Chat, step: CallPosition, attempt: int, until: float
+    ) -> CompletedCall:
         """Send a conversation to the model once, and return the completed call with its cost.
 
         `until` is the deadline, as a `time.monotonic()` value. Raises OverBudgetError, before anything is sent, if the
         call could exceed a spending cap.
         """
         if held := self._wait_out_pause(until):
-            return Call(held, FREE, NOTHING)
+            return CompletedCall(held, FREE, NOTHING)
         asked = chat.max_completion_tokens or chat.max_tokens or self._settings.max_reply_tokens or CHAT_TOKENS
         limit = min(asked, self._settings.most_reply_tokens)
         sent = "\n".join(each.text for each in chat.messages)
@@ -237,7 +245,7 @@ class ModelClient:
         started = self.start_event(request, Rendered("", json.encode(chat).decode()), attempt, limit)
         return self._paid(request, step.marked(replace(started, sent_sha256=chat.sha256)), ask, until)
 
-    def _paid(self, request: VerdictRequested, started: ModelCallStarted, ask: _Ask, until: float) -> Call:
+    def _paid(self, request: VerdictRequested, started: ModelCallStarted, ask: _Ask, until: float) -> CompletedCall:
         """Reserve the cost, and make a call between its two events. Raises OverBudgetError before anything is sent."""
         hold = self._budget.reserve(self._name, started.worst_cost_usd, started.observed_at)
         cost = NOTHING  # cost if the call is never made
@@ -286,7 +294,7 @@ class ModelClient:
         call = self._billed(said, reply, self._batch_price, started.worst_cost_usd)
         return self._answer([call]), self._end_event(request, started, call, 0)
 
-    def _billed(self, result: Opinion | CallError | None, reply: Reply, price: Price, worst: Decimal) -> Call:
+    def _billed(self, result: Opinion | CallError | None, reply: Reply, price: Price, worst: Decimal) -> CompletedCall:
         """Return a call with its cost, which is the worst case if its tokens are unknown."""
         prompt, said = reply.prompt_tokens, reply.reply_tokens
         cost = worst if min(prompt, said) < 0 else price.cost(prompt, said, reply.cached) if prompt + said else NOTHING
@@ -295,7 +303,7 @@ class ModelClient:
             day = self._clock() // NS_PER_DAY
             self._surcharge_usd = {day: max(self._surcharge_usd.get(day, NOTHING), reply.charged_usd - cost)}
             cost = reply.charged_usd
-        return Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
+        return CompletedCall(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
 
     def _send(self, send: Callable[[float], Reply], sent: str, within_s: float) -> Reply | CallError:
         """Make a call. Whatever a model says to only a part of the text `sent` is the server's failure."""
@@ -318,7 +326,7 @@ class ModelClient:
         return {"id": id, "cause": cause, "occurred_at": at, "observed_at": at, **about}
 
     def _end_event(
-        self, request: VerdictRequested, started: ModelCallStarted, call: Call, latency_ms: int
+        self, request: VerdictRequested, started: ModelCallStarted, call: CompletedCall, latency_ms: int
     ) -> ModelCallEnded:
         error = call.result if isinstance(call.result, CallError) else None
         return ModelCallEnded(

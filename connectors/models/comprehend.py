@@ -32,7 +32,7 @@ from quorum.schemas.events.verdicts import (
     NOTHING,
     ModelCallEnded,
     ModelCallStarted,
-    Question,
+    QuestionEvent,
     TextPart,
     VerdictRequested,
 )
@@ -161,7 +161,7 @@ class ComprehendVoter:
             costs.append(price)
 
 
-def texts_of(*questions: Question) -> list[str]:
+def texts_of(*questions: QuestionEvent) -> list[str]:
     """Return the distinct, non-blank news items and posts in the prompts of these questions."""
     parts = (part for question in questions for part in question.prompt)
     return list(dict.fromkeys(part.text for part in parts if type(part) is TextPart and part.text.strip()))

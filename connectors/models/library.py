@@ -24,7 +24,7 @@ from pydantic_ai.settings import ModelSettings as RequestSettings
 from pydantic_ai.tools import ToolDefinition
 
 from quorum.connectors.models.answers import FORM, TOOL, strict_schema
-from quorum.connectors.models.chat import Chat, Json, Message, Offer
+from quorum.connectors.models.chat import Chat, Json, Message, OfferedTool
 from quorum.connectors.models.dialect import Dialect, Wording, chosen_fields
 from quorum.connectors.models.http_errors import unfinished, unreadable
 from quorum.connectors.models.keys import address_of
@@ -216,7 +216,7 @@ def _messages(chat: Chat, wording: Wording) -> Iterator[parts.ModelMessage]:
 def _settings(chat: Chat, wording: Wording) -> Json:
     """Return a request's settings. Those of the wording overrule the conversation's."""
     settings = {name: wording.fields.get(name, getattr(chat, name)) for name in _SAMPLING}
-    choice = [chat.tool_choice.function.name] if isinstance(chat.tool_choice, Offer) else chat.tool_choice
+    choice = [chat.tool_choice.function.name] if isinstance(chat.tool_choice, OfferedTool) else chat.tool_choice
     settings |= {"tool_choice": choice, "stop_sequences": chat.stops or None}
     return {name: value for name, value in settings.items() if value is not None}
 

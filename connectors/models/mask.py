@@ -28,7 +28,7 @@ from quorum.schemas.events.verdicts import (
     OpinionPart,
     PricePart,
     PromptPart,
-    Question,
+    QuestionEvent,
     TextPart,
     VerdictRequested,
 )
@@ -36,7 +36,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_PRICE, MAX_TEXT_CHARS, MIN
 from quorum.schemas.names import SPELLINGS, names_of
 from quorum.schemas.prompts import MASKED_LEVEL, mask_factors
 
-Q = TypeVar("Q", bound=Question)
+Q = TypeVar("Q", bound=QuestionEvent)
 BASE = MASKED_LEVEL
 LOWEST, HIGHEST = BASE / 2, BASE * 2
 """A number outside this range is not taken for a price on the masked scale."""
@@ -78,7 +78,7 @@ _INITIALS = re.compile(r"\b([A-Za-z])[a-z]{3,}", re.ASCII)
 _CAPITALIZED = re.compile(r"(?<=[\w,] )[A-Z][a-z]\w*|\b[A-Z][a-z]\w*(?= [A-Z][a-z])", re.ASCII)
 
 
-def masked_close(request: Question) -> float | None:
+def masked_close(request: QuestionEvent) -> float | None:
     """Return the real last price in a question that is to be anonymized (`mask`), or None for other questions."""
     match request.prompt:
         case (InstructionPart(mask=True), PricePart(close=close), *_):
@@ -157,7 +157,7 @@ def _masked(
     return None
 
 
-def _opinions(request: Question) -> list[OpinionPart]:
+def _opinions(request: QuestionEvent) -> list[OpinionPart]:
     """Return a masked question's opinions, with weights by symbol. Their reasons were written under the same mask."""
     symbols = {each.instrument: symbol for symbol, each in by_symbol(request).items()}
     return [
@@ -214,7 +214,7 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
     )
 
 
-def scaled_back(opinion: Opinion, request: Question) -> Opinion:
+def scaled_back(opinion: Opinion, request: QuestionEvent) -> Opinion:
     """Translate a model's opinion back from its prompt's terms: to real prices, and from symbols to instrument ids.
 
     After an anonymized question, a stop or take-profit that does not fit the rescaled prices is dropped: a model that

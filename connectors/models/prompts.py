@@ -39,7 +39,7 @@ from quorum.schemas.events.verdicts import (
     InstructionPart,
     OpinionPart,
     PricePart,
-    Question,
+    QuestionEvent,
     TextPart,
     ToolCalled,
 )
@@ -76,7 +76,7 @@ class Rendered(NamedTuple):
     symbols: Symbols = ONE_INSTRUMENT
 
 
-def render(request: Question) -> Rendered:
+def render(request: QuestionEvent) -> Rendered:
     """Return the prompt of a request: instruction and rules, then numbers and quoted texts."""
     request = as_shown(request)
     instruction, _ = parts_of(_all(request, InstructionPart)[0].text)
@@ -97,7 +97,7 @@ def with_results(prompt: Rendered, steps: Iterable[ToolCalled]) -> Rendered:
     return prompt._replace(user=prompt.user + "".join(results))
 
 
-def tokens_by_part(request: Question, rendered: Rendered) -> Counter[str]:
+def tokens_by_part(request: QuestionEvent, rendered: Rendered) -> Counter[str]:
     """Estimate how many tokens each section of a question's prompt takes. `rendered` is that prompt.
 
     The fixed wording, with the single numbers in it, is counted under `instruction and wording`.
@@ -119,17 +119,17 @@ def likely_tokens(text: str) -> int:
     return numbers + len(prose.encode("utf-8", "surrogatepass")) // 4
 
 
-def _all(request: Question, kind: type[P]) -> list[P]:
+def _all(request: QuestionEvent, kind: type[P]) -> list[P]:
     return [part for part in request.prompt if isinstance(part, kind)]
 
 
-def _now(request: Question) -> int:
+def _now(request: QuestionEvent) -> int:
     """Return the time from which ages count. It comes from the parts, because only they identify a recorded answer."""
     stated = [part.asked_at for part in _all(request, TermsPart)]
     return max([*stated, *(part.observed_at for part in _all(request, CitingPart))], default=0)
 
 
-def _pieces(request: Question) -> Iterator[tuple[str, str]]:
+def _pieces(request: QuestionEvent) -> Iterator[tuple[str, str]]:
     """Yield the text of a question piece by piece, each with the name of its part, if it is one."""
     question = parts_of(_all(request, InstructionPart)[0].text)[1] or QUESTION
     price, end = next(iter(_all(request, PricePart)), None), 0
@@ -145,7 +145,7 @@ def _pieces(request: Question) -> Iterator[tuple[str, str]]:
     yield "similar trades", _similar(price, now)
 
 
-def _filled(slot: Slot, request: Question, price: PricePart | None, now: int) -> str:
+def _filled(slot: Slot, request: QuestionEvent, price: PricePart | None, now: int) -> str:
     if slot.name == TEXTS:
         return _quoted(_all(request, TextPart), slot.format.split(","), now, price.texts_left_out if price else 0)
     if slot.name == "instrument":
@@ -160,7 +160,7 @@ def _filled(slot: Slot, request: Question, price: PricePart | None, now: int) ->
     return "unknown"
 
 
-def _lines(slot: Slot, request: Question, price: PricePart | None, now: int) -> Iterable[str]:
+def _lines(slot: Slot, request: QuestionEvent, price: PricePart | None, now: int) -> Iterable[str]:
     for part in _all(request, CandlesPart):
         if part.slot == str(slot):
             other = f" of {escaped(part.instrument)} (last price {age(part.observed_at, now)} old)"
@@ -182,7 +182,7 @@ def _lines(slot: Slot, request: Question, price: PricePart | None, now: int) -> 
     return lines.get(slot.name, ())
 
 
-def _portfolio_pieces(shown: Question) -> Iterator[tuple[str, str]]:
+def _portfolio_pieces(shown: QuestionEvent) -> Iterator[tuple[str, str]]:
     """Yield the usual question about each instrument, and then once the texts that concern them all."""
     single, symbols = by_symbol(shown), symbols_of(shown)
     texts = [[part for part in each.prompt if type(part) is TextPart] for each in single.values()]
@@ -276,7 +276,7 @@ def _inside_quotes(text: str) -> str:
     return escaped(text.replace("\\", "\\\\").replace('"', '\\"'))
 
 
-def _opinions(shown: Question) -> Iterator[str]:
+def _opinions(shown: QuestionEvent) -> Iterator[str]:
     """Yield the lines that end a second round's question. Voters have no names here, so that none has authority."""
     if not (opinions := _all(shown, OpinionPart)):
         return

@@ -19,9 +19,9 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.html_text import plain_text
 from quorum.connectors.sources.service import (
     NEW_YORK,
-    Found,
-    NotFoundError,
-    Service,
+    FetchedEvents,
+    NoDataError,
+    PacedSession,
     news_event,
     ns_of,
     ns_on,
@@ -136,7 +136,7 @@ class Edgar:
         identity = VARIABLES.get(IDENTITY, "")
         if "@" not in identity or not identity.isascii():
             raise SecretError(f'the SEC wants to know who asks: set {IDENTITY}="Your Name you@example.com", in ASCII')
-        self._service = Service(SOURCE, 1 / 8, [IDENTITY])  # it allows 10 a second
+        self._service = PacedSession(SOURCE, 1 / 8, [IDENTITY])  # it allows 10 a second
         self._service.headers["User-Agent"] = self._service.keys[0]
         self._documents: dict[str, str] = {}
 
@@ -147,9 +147,9 @@ class Edgar:
         for each in self._service.read("https://www.sec.gov/files/company_tickers.json", dict[str, _Listed]).values():
             if each.ticker == symbol.upper().replace(".", "-"):
                 return Company(each.cik_str, each.title)
-        raise NotFoundError(f"{SOURCE} lists no company with the ticker {symbol}; check it, or give the company's CIK")
+        raise NoDataError(f"{SOURCE} lists no company with the ticker {symbol}; check it, or give the company's CIK")
 
-    def filings(self, company: Company, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+    def filings(self, company: Company, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return a company's filings of the types in `FORMS`, and their amendments, as news events with empty keys.
 
         A filing counts if EDGAR accepted it from `since_ns` to before `until_ns`. Its text is the beginning of its
@@ -165,15 +165,17 @@ class Edgar:
                 events.append(
                     news_event(at, at, id=f"edgar-{accession}", source=SOURCE, title=title, text=text, url=url)
                 )
-        return Found(sorted(events, key=lambda each: (each.observed_at, each.id)))
+        return FetchedEvents(sorted(events, key=lambda each: (each.observed_at, each.id)))
 
-    def statements(self, company: Company, instrument: str, since_ns: int, until_ns: int) -> Found[SeriesPublished]:
+    def statements(
+        self, company: Company, instrument: str, since_ns: int, until_ns: int
+    ) -> FetchedEvents[SeriesPublished]:
         """Return the figures that were first reported or restated in a span, in USD. A fund has none."""
         url = f"https://data.sec.gov/api/xbrl/companyfacts/CIK{company.cik:010}.json"
         try:
             concepts = self._service.read(url, _CompanyFacts).facts.us_gaap
-        except NotFoundError:
-            return Found([])
+        except NoDataError:
+            return FetchedEvents([])
         first, last = _days(since_ns, until_ns)
         filed = (
             series_event(instrument, name, fact.end, self._known_at(company, fact.accn, fact.filed), fact.val)
@@ -213,7 +215,7 @@ class Edgar:
         if url not in self._documents:
             try:
                 self._documents[url] = self._service.get(url).text
-            except NotFoundError:
+            except NoDataError:
                 self._documents[url] = ""
         return self._documents[url]
 

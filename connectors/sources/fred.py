@@ -6,7 +6,7 @@ from datetime import date, timedelta
 
 from msgspec import Struct
 
-from quorum.connectors.sources.service import Found, Service, ns_on, numbers_within, series_event, time_at
+from quorum.connectors.sources.service import FetchedEvents, PacedSession, ns_on, numbers_within, series_event, time_at
 from quorum.schemas.base import MARKET
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.zones import zone_of
@@ -33,9 +33,9 @@ class Fred:
 
     def __init__(self, series_id: str) -> None:
         """Raises SecretError if the key is missing."""
-        self._service, self._id = Service("FRED", 60 / 110, ["FRED_API_KEY"]), series_id  # it allows 120 a minute
+        self._service, self._id = PacedSession("FRED", 60 / 110, ["FRED_API_KEY"]), series_id  # it allows 120 a minute
 
-    def fetch(self, since_ns: int, until_ns: int) -> Found[SeriesPublished]:
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[SeriesPublished]:
         """Return the values and revisions that FRED published from `since_ns` to before `until_ns`.
 
         Raises FeedError. FRED gives no time of day, so a value counts as known when its day of publication has ended in

@@ -19,7 +19,7 @@ from msgspec import Meta, Struct
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import utc
 from quorum.connectors.keys import ALPACA_KEYS
-from quorum.connectors.sources.service import NEW_YORK, Found, Service, news_event, ns_of, time_at
+from quorum.connectors.sources.service import NEW_YORK, FetchedEvents, PacedSession, news_event, ns_of, time_at
 from quorum.connectors.text_cleaning import text_hash
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError
@@ -27,7 +27,7 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
 
 
-class Subject(NamedTuple):
+class NewsSubject(NamedTuple):
     """The stock or coin about which news is fetched."""
 
     symbol: str
@@ -42,9 +42,9 @@ class NewsSource(Protocol):
 
     KEYS: ClassVar[tuple[str, ...]]
 
-    def __init__(self, subject: Subject) -> None: ...
+    def __init__(self, subject: NewsSubject) -> None: ...
 
-    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the articles from `since_ns` to before `until_ns`, oldest first, as events whose `key` is still empty.
 
         Raises FeedError.
@@ -53,10 +53,10 @@ class NewsSource(Protocol):
 
 def _found(
     events: Iterable[NewsPublished], capped: Iterable[date] = (), left_out: Iterable[str] = ()
-) -> Found[NewsPublished]:
+) -> FetchedEvents[NewsPublished]:
     distinct = sorted({each.id: each for each in events}.values(), key=lambda each: (each.observed_at, each.id))
     untitled = ("no headline" for each in distinct if not each.title)
-    return Found([each for each in distinct if each.title], tuple(sorted(set(capped))), (*left_out, *untitled))
+    return FetchedEvents([each for each in distinct if each.title], tuple(sorted(set(capped))), (*left_out, *untitled))
 
 
 class _AlpacaArticle(Struct):
@@ -74,21 +74,21 @@ class _AlpacaPage(Struct):
     next_page_token: str | None = None
 
 
-class Alpaca:
+class AlpacaNews:
     """Benzinga's news. Alpaca keeps only an article's last wording, which is therefore known from its last revision."""
 
     KEYS: ClassVar[tuple[str, ...]] = ALPACA_KEYS
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: NewsSubject) -> None:
         from quorum.connectors.lazy_ccxt import ccxt  # noqa: PLC0415 - slow to import
 
-        self._service = Service("Alpaca", 60 / 190, self.KEYS)  # the free plan allows 200 a minute
+        self._service = PacedSession("Alpaca", 60 / 190, self.KEYS)  # the free plan allows 200 a minute
         self._symbol = f"{subject.symbol}USD" if subject.is_coin else _with_class(subject.symbol)
         key, secret = self._service.keys
         session = {"session": self._service, "enableRateLimit": False, "requests_trust_env": True}
         self._client = ccxt.alpaca({"apiKey": key, "secret": secret, **session})
 
-    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the articles from `since_ns` to before `until_ns`.
 
         An article is observed at its last revision, which may lie after `until_ns`.
@@ -150,15 +150,15 @@ class Finnhub:
     FULL = 200
     """Number of articles from which a response may have been cut. Finnhub stops at up to 250, and does not say so."""
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: NewsSubject) -> None:
         if subject.is_coin:
             raise FeedError("Finnhub has no past news of coins; use alpaca or gdelt")
-        self._service = Service("Finnhub", 60 / 55, self.KEYS)  # the free plan allows 60 a minute
+        self._service = PacedSession("Finnhub", 60 / 55, self.KEYS)  # the free plan allows 60 a minute
         self._service.headers["X-Finnhub-Token"] = self._service.keys[0]
         self._symbol, self._client = _with_class(subject.symbol), finnhub.Client("")
         self._client._session = self._service  # noqa: SLF001 - its own session puts the key into every address
 
-    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the articles that became known from `since_ns` to before `until_ns`."""
         answers = dict(self._answers(time_at(since_ns, NEW_YORK).date(), time_at(until_ns - 1).date()))
         articles = [each for answer in answers.values() for each in answer]
@@ -200,7 +200,7 @@ class _GdeltPage(Struct, forbid_unknown_fields=True):
     articles: list[_GdeltArticle] = []
 
 
-class _GdeltService(Service):
+class _GdeltService(PacedSession):
     def status_of(self, response: requests.Response) -> int:
         """GDELT also refuses in prose, with the status 200."""
         if response.status_code != HTTPStatus.OK or response.content.lstrip().startswith(b"{"):
@@ -217,7 +217,7 @@ class Gdelt:
     BATCH_NS = 15 * NS_PER_MIN
     """GDELT dates articles by their batch, which is complete this much later."""
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: NewsSubject) -> None:
         if not (words := subject.name.replace('"', " ").split()):
             raise FeedError(f"GDELT knows no tickers; give the name of {subject.symbol}, as in --name Nvidia")
         name = " ".join(words)
@@ -227,7 +227,7 @@ class Gdelt:
         first_word = re.split(r"\W", name)[0]  # its headlines have spaces around all punctuation
         self._named = re.compile(rf"\b((?i:{first_word})|{re.escape(subject.symbol)})\b")
 
-    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the headlines from `since_ns` to before `until_ns` that contain the name of the stock or coin."""
         seen, capped, at = dict[str, NewsPublished](), [], since_ns - self.BATCH_NS
         while at < until_ns - self.BATCH_NS:
@@ -256,16 +256,16 @@ class Gdelt:
             raise self._service.unexpected(str(error)) from None
 
 
-SOURCES: dict[str, type[NewsSource]] = {"alpaca": Alpaca, "finnhub": Finnhub, "gdelt": Gdelt}
+SOURCES: dict[str, type[NewsSource]] = {"alpaca": AlpacaNews, "finnhub": Finnhub, "gdelt": Gdelt}
 
 
-def usable_sources(subject: Subject) -> list[str]:
+def usable_sources(subject: NewsSubject) -> list[str]:
     """Return the sources that cover this kind of subject and whose keys are set, best first."""
     covering = (name for name, source in SOURCES.items() if not (subject.is_coin and source is Finnhub))
     return [name for name in covering if all(map(VARIABLES.get, SOURCES[name].KEYS))]
 
 
-def open_news(source: str, subject: Subject) -> NewsSource:
+def open_news(source: str, subject: NewsSubject) -> NewsSource:
     """Return one of `SOURCES`, without a request. Raises SecretError if its key is missing, or FeedError."""
     if source not in SOURCES:
         raise FeedError(f"{source} is no source of news; choose one of {', '.join(SOURCES)}")

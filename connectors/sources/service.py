@@ -44,7 +44,7 @@ T = TypeVar("T")
 E_co = TypeVar("E_co", bound=Event, covariant=True)
 
 
-class Found(NamedTuple, Generic[E_co]):
+class FetchedEvents(NamedTuple, Generic[E_co]):
     """The events that a data source has returned for a span of time, and notes on what is missing from them."""
 
     events: Sequence[E_co]
@@ -54,7 +54,7 @@ class Found(NamedTuple, Generic[E_co]):
     """The reason for each item that is not among the events."""
 
 
-class NotFoundError(FeedError):
+class NoDataError(FeedError):
     """The service has nothing at this address."""
 
 
@@ -62,7 +62,7 @@ class _TemporaryError(FeedError):
     """The same request may succeed later."""
 
 
-class Service(requests.Session):
+class PacedSession(requests.Session):
     """A session that keeps a service's pace, retries, and raises FeedError for any response but a success."""
 
     def __init__(self, name: str, pause_s: float, variables: Sequence[str] = ()) -> None:
@@ -143,7 +143,7 @@ class Service(requests.Session):
             return _TemporaryError(f"{said}; try again later", asked_s)
         if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN) and self._variables:
             return FeedError(f"{said}; check {' and '.join(self._variables)}")
-        kind = NotFoundError if status == HTTPStatus.NOT_FOUND else FeedError
+        kind = NoDataError if status == HTTPStatus.NOT_FOUND else FeedError
         return kind(f"{said}; check what you asked for")
 
     def _shown(self, text: str) -> str:
@@ -190,7 +190,7 @@ def series_event(key: str, name: str, about: date, observed_at: int, reading: fl
     )
 
 
-def numbers_within(events: Iterable[SeriesPublished], since_ns: int, until_ns: int) -> Found[SeriesPublished]:
+def numbers_within(events: Iterable[SeriesPublished], since_ns: int, until_ns: int) -> FetchedEvents[SeriesPublished]:
     """Return the series events that were observed from `since_ns` to before `until_ns`, in that order.
 
     Events dated before 1971, or after their own publication, are left out and noted in the result.
@@ -198,4 +198,4 @@ def numbers_within(events: Iterable[SeriesPublished], since_ns: int, until_ns: i
     within = [each for each in events if since_ns <= each.observed_at < until_ns]
     valid = [each for each in within if EARLIEST_NS < each.occurred_at <= each.observed_at]
     left_out = ("dated before 1971, or after its publication",) * (len(within) - len(valid))
-    return Found(sorted(valid, key=lambda each: (each.observed_at, each.id)), left_out=left_out)
+    return FetchedEvents(sorted(valid, key=lambda each: (each.observed_at, each.id)), left_out=left_out)

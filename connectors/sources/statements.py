@@ -42,7 +42,7 @@ FIGURES = {
 PER_SHARE = ("eps_diluted",)
 
 
-class Fact(Struct, frozen=True):
+class XbrlFact(Struct, frozen=True):
     """One number in a company's filing, with the field names of EDGAR's XBRL API."""
 
     end: date
@@ -61,14 +61,14 @@ class Fact(Struct, frozen=True):
 class Concept(Struct):
     """All facts of one concept, by unit."""
 
-    units: dict[str, list[Fact]]
+    units: dict[str, list[XbrlFact]]
 
 
-_Facts = dict[tuple[str, date], Fact]
+_Facts = dict[tuple[str, date], XbrlFact]
 """The facts of one figure, by their period and its end."""
 
 
-def disclosures(concepts: Mapping[str, Concept]) -> Iterator[tuple[str, Fact]]:
+def disclosures(concepts: Mapping[str, Concept]) -> Iterator[tuple[str, XbrlFact]]:
     """Yield each first report and each restatement of a figure, with the name of its series."""
     for figure in FIGURES:
         known: _Facts = {}

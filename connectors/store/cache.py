@@ -25,7 +25,7 @@ from quorum.connectors.store.ranges import Ranges, merged, missing_ranges
 from quorum.schemas.errors import StoreError
 
 if TYPE_CHECKING:
-    from quorum.connectors.store.protocol import Listed
+    from quorum.connectors.store.protocol import ListedObject
     from quorum.connectors.store.s3 import S3Store
 
 SMALL_BYTES = 1 << 20
@@ -41,7 +41,7 @@ MEASURE_SHARE = 1 / 32
 Argument = TypeVar("Argument")
 
 
-class Opened(Protocol):
+class CachedFile(Protocol):
     """A file open for reading. `path` stays valid while the file is open, even if the file is renamed or deleted."""
 
     @property
@@ -56,7 +56,7 @@ class Opened(Protocol):
 
 
 class Local(NamedTuple):
-    """A local file, which is always complete. See `Opened`."""
+    """A local file, which is always complete. See `CachedFile`."""
 
     path: Path
 
@@ -90,11 +90,11 @@ class Mirror:
         self.folder = folder or cache_folder()
         self.space = _SpaceLimit(self.folder, bound_bytes or _bound_bytes())
 
-    def object(self, listed: Listed) -> Mirrored:
+    def object(self, listed: ListedObject) -> Mirrored:
         """Return the cached object. Reads nothing yet."""
         return Mirrored(self, listed)
 
-    def fetch(self, listed: Listed, lo: int, hi: int) -> bytes:
+    def fetch(self, listed: ListedObject, lo: int, hi: int) -> bytes:
         data = self.store.read(listed.key, lo, hi - lo, listed.tag)
         if len(data) != hi - lo:
             raise StoreError(f"{self.store.where}/{listed.key}: is shorter than listed; run this again")
@@ -104,7 +104,7 @@ class Mirror:
 class Mirrored:
     """An object and its cached copy."""
 
-    def __init__(self, mirror: Mirror, listed: Listed) -> None:
+    def __init__(self, mirror: Mirror, listed: ListedObject) -> None:
         self.size = listed.size
         self.place = f"{mirror.store.where}/{listed.key}"
         """The object's address as users write it."""
@@ -267,7 +267,7 @@ class Mirrored:
 
 
 class _Mirroring:
-    """See `Opened`."""
+    """See `CachedFile`."""
 
     def __init__(self, mirrored: Mirrored, path: Path, available: list[tuple[int, int]]) -> None:
         is_complete = available == [(0, mirrored.size)]

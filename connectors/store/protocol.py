@@ -25,7 +25,7 @@ READERS = 8
 _NO_NAMES = frozenset({"", ".", ".."})
 
 
-class Listed(NamedTuple):
+class ListedObject(NamedTuple):
     """An object in a store's listing."""
 
     key: str
@@ -37,7 +37,7 @@ class Listed(NamedTuple):
 
 
 Names: TypeAlias = list[str]
-Level: TypeAlias = tuple[Names, list[Listed]]
+Level: TypeAlias = tuple[Names, list[ListedObject]]
 """Names of the folders and the objects at one level, each sorted."""
 
 
@@ -61,7 +61,7 @@ class Store(Protocol):
     def create(self, key: str, data: bytes) -> bool:
         """Write an object unless it exists. Returns False, and changes nothing, if it does."""
 
-    def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
+    def list(self, prefix: str, after: str = "") -> Iterator[ListedObject]:
         """Yield the objects whose keys start with `prefix` and sort after `after`, ordered by key as bytes."""
 
     def folders(self, prefix: str) -> Names:
@@ -149,7 +149,7 @@ class FolderStore:
             return True
         return False
 
-    def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
+    def list(self, prefix: str, after: str = "") -> Iterator[ListedObject]:
         found = self._below(prefix[: prefix.rfind("/") + 1])
         wanted = (listed for listed in found if listed.key.startswith(prefix) and listed.key > after)
         yield from sorted(wanted, key=lambda each: os.fsencode(each.key))
@@ -198,7 +198,7 @@ class FolderStore:
             return [*entries]
         return []
 
-    def _below(self, folder: str) -> Iterator[Listed]:
+    def _below(self, folder: str) -> Iterator[ListedObject]:
         """Yield the objects at any depth below a folder. Links to folders are not followed."""
         for entry in self._entries(folder):
             if entry.is_dir(follow_symlinks=False):
@@ -206,7 +206,7 @@ class FolderStore:
             elif listed := self._listed(folder, entry):
                 yield listed
 
-    def _listed(self, folder: str, entry: os.DirEntry[str]) -> Listed | None:
+    def _listed(self, folder: str, entry: os.DirEntry[str]) -> ListedObject | None:
         """Return a file's listing, or None if it is not an object or has been deleted since its folder was read."""
         try:
             state = (self._inside(Path(entry)) if entry.is_symlink() else entry).stat()
@@ -214,7 +214,7 @@ class FolderStore:
             return None
         if entry.name.startswith(".") or not S_ISREG(state.st_mode):
             return None
-        return Listed(folder + entry.name, state.st_size, f"{state.st_mtime_ns}-{state.st_size}")
+        return ListedObject(folder + entry.name, state.st_size, f"{state.st_mtime_ns}-{state.st_size}")
 
     @contextmanager
     def _staged(self, key: str, data: bytes, *, synced: bool = True) -> Iterator[Path]:

@@ -25,7 +25,7 @@ from tenacity import RetryError, Retrying, retry_if_exception_type, stop_after_a
 
 from quorum.connectors.boto import new_session
 from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, POLICY_KEY, Policy, encoded_policy, load_policy
-from quorum.connectors.store.protocol import S3_PREFIX, Level, Listed, Names, checked
+from quorum.connectors.store.protocol import S3_PREFIX, Level, ListedObject, Names, checked
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.errors import StoreError
 
@@ -177,7 +177,7 @@ class S3Store:
             raise StoreError(f"{self.where}/{key}: another process is writing it; try again")
         return retries[-1] > 0 and existing == data
 
-    def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
+    def list(self, prefix: str, after: str = "") -> Iterator[ListedObject]:
         options = {"StartAfter": self._prefix + after} if after else {}
         found = (self._listed(item) for page in self._pages(prefix, options) for item in page.get("Contents", ()))
         yield from sorted(found, key=lambda each: each.key.encode())  # SeaweedFS lists `a/b` before `a-`
@@ -187,7 +187,7 @@ class S3Store:
 
     def level(self, prefix: str) -> Level:
         names: list[str] = []
-        objects: list[Listed] = []
+        objects: list[ListedObject] = []
         for page in self._pages(prefix, {"Delimiter": "/"}):
             names += [each["Prefix"].rstrip("/").rpartition("/")[2] for each in page.get("CommonPrefixes", ())]
             objects += map(self._listed, page.get("Contents", ()))
@@ -210,8 +210,8 @@ class S3Store:
     def _key(self, key: str) -> str:
         return self._prefix + checked(self.where, key)
 
-    def _listed(self, item: dict[str, Any]) -> Listed:
-        return Listed(item["Key"].removeprefix(self._prefix), item["Size"], item["ETag"])
+    def _listed(self, item: dict[str, Any]) -> ListedObject:
+        return ListedObject(item["Key"].removeprefix(self._prefix), item["Size"], item["ETag"])
 
     def _pages(self, prefix: str, more: dict[str, str]) -> Iterator[dict[str, Any]]:
         """Yield the pages of a listing. Each page has its own retries."""

@@ -12,7 +12,7 @@ from quorum.connectors.keys import origin_of
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import SecretError, VenueError
@@ -46,7 +46,7 @@ ADAPTERS = {
     ("metatrader", ""): Support("metatrader:MetaTraderVenue", "CFDs", "rest", "demo"),
 }
 """By kind and exchange. Each is imported when it is used, so that only its own library must be installed."""
-Adapter = Callable[[Account, Sequence[Instrument], Credentials, str | None, Callable[[], int]], Venue]
+Adapter = Callable[[AccountSettings, Sequence[Instrument], Credentials, str | None, Callable[[], int]], Venue]
 
 
 def instruments_at(book: Book, venue: str) -> list[Instrument]:

@@ -12,7 +12,7 @@ import ccxt
 from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_client import exact
-from quorum.connectors.venues.ccxt_table import Call, TableVenue
+from quorum.connectors.venues.ccxt_table import ExchangeRequest, TableVenue
 from quorum.connectors.venues.ccxt_venue import Row
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Access, Holdings, Market, OrderReport, Placement
@@ -33,22 +33,24 @@ class AlpacaVenue(TableVenue):
     HAS_PUSHES = True
     TESTNET = "set_sandbox_mode"
     CALLS: ClassVar = {
-        "place": Call("traderPrivatePostV2Orders", _ORDER),
-        "place stop": Call("traderPrivatePostV2Orders", _ORDER | {"type": "stop"}),
-        "attach": Call(
+        "place": ExchangeRequest("traderPrivatePostV2Orders", _ORDER),
+        "place stop": ExchangeRequest("traderPrivatePostV2Orders", _ORDER | {"type": "stop"}),
+        "attach": ExchangeRequest(
             "traderPrivatePostV2Orders", _ORDER | {"order_class": "oto", "stop_loss": {"stop_price": "$stop"}}
         ),
-        "legs": Call("traderPrivateGetV2OrdersOrderId", {"order_id": "$number", "nested": "true"}, "legs"),
-        "cancel": Call("traderPrivateDeleteV2OrdersOrderId", {"order_id": "$number"}),
-        "find": Call("byClientOrderId", {"client_order_id": "$id"}),
-        "order": Call("traderPrivateGetV2OrdersOrderId", {"order_id": "$number"}),
-        "open": Call("traderPrivateGetV2Orders", {"status": "open", "symbols": "$symbol", "limit": 500}),
-        "trades": Call("traderPrivateGetV2AccountActivitiesActivityType", _FILLS, "", ("page_token", "id", 100)),
+        "legs": ExchangeRequest("traderPrivateGetV2OrdersOrderId", {"order_id": "$number", "nested": "true"}, "legs"),
+        "cancel": ExchangeRequest("traderPrivateDeleteV2OrdersOrderId", {"order_id": "$number"}),
+        "find": ExchangeRequest("byClientOrderId", {"client_order_id": "$id"}),
+        "order": ExchangeRequest("traderPrivateGetV2OrdersOrderId", {"order_id": "$number"}),
+        "open": ExchangeRequest("traderPrivateGetV2Orders", {"status": "open", "symbols": "$symbol", "limit": 500}),
+        "trades": ExchangeRequest(
+            "traderPrivateGetV2AccountActivitiesActivityType", _FILLS, "", ("page_token", "id", 100)
+        ),
         # The free feed has only IEX's quotes, which can be wide enough to trigger a stop.
-        "quote": Call("marketPrivateGetV2StocksSymbolTradesLatest", {"symbol": "$symbol"}),
-        "balances": Call("traderPrivateGetV2Account", {}),
-        "positions": Call("traderPrivateGetV2Positions", {}),
-        "asset": Call("traderPrivateGetV2AssetsSymbolOrAssetId", {"symbol_or_asset_id": "$symbol"}),
+        "quote": ExchangeRequest("marketPrivateGetV2StocksSymbolTradesLatest", {"symbol": "$symbol"}),
+        "balances": ExchangeRequest("traderPrivateGetV2Account", {}),
+        "positions": ExchangeRequest("traderPrivateGetV2Positions", {}),
+        "asset": ExchangeRequest("traderPrivateGetV2AssetsSymbolOrAssetId", {"symbol_or_asset_id": "$symbol"}),
     }
     FIELDS: ClassVar = {
         "any": {"symbol": "symbol"},

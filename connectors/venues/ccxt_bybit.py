@@ -10,7 +10,7 @@ import ccxt
 from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_client import exact
-from quorum.connectors.venues.ccxt_table import NARROW_BAND, Call, TableVenue
+from quorum.connectors.venues.ccxt_table import NARROW_BAND, ExchangeRequest, TableVenue
 from quorum.connectors.venues.ccxt_venue import DAY_MS, Row
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
@@ -38,23 +38,25 @@ class BybitVenue(TableVenue):
     SPAN_MS = 7 * DAY_MS
     TESTNET = "enable_demo_trading"
     CALLS: ClassVar = {
-        "place": Call("privatePostV5OrderCreate", _ORDER),
-        "place spot": Call("privatePostV5OrderCreate", _SPOT),
-        "place stop": Call("privatePostV5OrderCreate", _STOP),
-        "place stop spot": Call("privatePostV5OrderCreate", _SPOT | _LOCKING),
-        "amend": Call("privatePostV5OrderAmend", _NAMED | {"qty": "$quantity", "triggerPrice": "$trigger"}),
-        "cancel": Call("privatePostV5OrderCancel", _NAMED),
-        "cancel stop spot": Call("privatePostV5OrderCancel", _NAMED | _LOCKING),
-        "find": Call("privateGetV5OrderRealtime", _NAMED, _LIST),
-        "find ended": Call("privateGetV5OrderHistory", _NAMED, _LIST),
-        "order": Call("privateGetV5OrderHistory", _MARKET | {"orderId": "$number"}, _LIST),
-        "open": Call("privateGetV5OrderRealtime", _MARKET | {"limit": 50}, _LIST, _PAGE),
-        "trades": Call("privateGetV5ExecutionList", _HISTORY, _LIST, _PAGE),
-        "funding": Call("privateGetV5ExecutionList", _HISTORY | {"execType": "Funding"}, _LIST, _PAGE),
-        "quote": Call("publicGetV5MarketTickers", _MARKET, _LIST),
-        "balances": Call("privateGetV5AccountWalletBalance", {"accountType": "UNIFIED"}, f"{_LIST}.0.coin"),
-        "positions": Call("privateGetV5PositionList", _MARKET, _LIST),
-        "leverage": Call("privatePostV5PositionSetLeverage", _MARKET | {"buyLeverage": "$to", "sellLeverage": "$to"}),
+        "place": ExchangeRequest("privatePostV5OrderCreate", _ORDER),
+        "place spot": ExchangeRequest("privatePostV5OrderCreate", _SPOT),
+        "place stop": ExchangeRequest("privatePostV5OrderCreate", _STOP),
+        "place stop spot": ExchangeRequest("privatePostV5OrderCreate", _SPOT | _LOCKING),
+        "amend": ExchangeRequest("privatePostV5OrderAmend", _NAMED | {"qty": "$quantity", "triggerPrice": "$trigger"}),
+        "cancel": ExchangeRequest("privatePostV5OrderCancel", _NAMED),
+        "cancel stop spot": ExchangeRequest("privatePostV5OrderCancel", _NAMED | _LOCKING),
+        "find": ExchangeRequest("privateGetV5OrderRealtime", _NAMED, _LIST),
+        "find ended": ExchangeRequest("privateGetV5OrderHistory", _NAMED, _LIST),
+        "order": ExchangeRequest("privateGetV5OrderHistory", _MARKET | {"orderId": "$number"}, _LIST),
+        "open": ExchangeRequest("privateGetV5OrderRealtime", _MARKET | {"limit": 50}, _LIST, _PAGE),
+        "trades": ExchangeRequest("privateGetV5ExecutionList", _HISTORY, _LIST, _PAGE),
+        "funding": ExchangeRequest("privateGetV5ExecutionList", _HISTORY | {"execType": "Funding"}, _LIST, _PAGE),
+        "quote": ExchangeRequest("publicGetV5MarketTickers", _MARKET, _LIST),
+        "balances": ExchangeRequest("privateGetV5AccountWalletBalance", {"accountType": "UNIFIED"}, f"{_LIST}.0.coin"),
+        "positions": ExchangeRequest("privateGetV5PositionList", _MARKET, _LIST),
+        "leverage": ExchangeRequest(
+            "privatePostV5PositionSetLeverage", _MARKET | {"buyLeverage": "$to", "sellLeverage": "$to"}
+        ),
     }
     FIELDS: ClassVar = {
         "any": {"symbol": "symbol"},

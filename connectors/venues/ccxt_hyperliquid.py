@@ -14,7 +14,7 @@ import ccxt
 from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_client import exact
-from quorum.connectors.venues.ccxt_table import Call, TableVenue
+from quorum.connectors.venues.ccxt_table import ExchangeRequest, TableVenue
 from quorum.connectors.venues.ccxt_venue import Row
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.instrument import Instrument
@@ -36,16 +36,16 @@ _LIMIT = {"limit": {"tif": "$time_in_force"}}
 _STOP = {"trigger": {"isMarket": True, "triggerPx": "$trigger", "tpsl": "sl"}}
 
 
-def _info(kind: str, rows: str = "", **params: str) -> Call:
-    return Call("publicPostInfo", {"type": kind, "user": "$user", **params}, rows)
+def _info(kind: str, rows: str = "", **params: str) -> ExchangeRequest:
+    return ExchangeRequest("publicPostInfo", {"type": kind, "user": "$user", **params}, rows)
 
 
-def _order(kind: Row, *children: Row) -> Call:
+def _order(kind: Row, *children: Row) -> ExchangeRequest:
     """Return the call for a kind of order, given how its children differ. The signature depends on the keys' order."""
     order = {"a": "$asset", "b": "$side", "p": "$limit", "s": "$quantity", "r": "$reduce_only", "t": kind, "c": "$id"}
     orders = [order, *(order | child for child in children)]
     action = {"type": "order", "orders": orders, "grouping": "normalTpsl" if children else "na"}
-    return Call(_ACT, {"action": action, "expiresAfter": "$send_by"}, "response.data.statuses")
+    return ExchangeRequest(_ACT, {"action": action, "expiresAfter": "$send_by"}, "response.data.statuses")
 
 
 class HyperliquidVenue(TableVenue):
@@ -60,20 +60,22 @@ class HyperliquidVenue(TableVenue):
         "place": _order(_LIMIT),
         "place stop": _order(_STOP),
         "attach": _order(_LIMIT, {"b": "$stop_side", "p": "$stop_limit", "r": True, "t": _STOP, "c": "$stop_id"}),
-        "cancel": Call(_ACT, {"action": {"type": "cancelByCloid", "cancels": [{"asset": "$asset", "cloid": "$id"}]}}),
+        "cancel": ExchangeRequest(
+            _ACT, {"action": {"type": "cancelByCloid", "cancels": [{"asset": "$asset", "cloid": "$id"}]}}
+        ),
         "find": _info("orderStatus", "order", oid="$id"),
         "order": _info("orderStatus", "order", oid="$number"),
         "open": _info("frontendOpenOrders"),
         "trades": _info("userFillsByTime", startTime="$since")._replace(page=_PAGE),
         "funding": _info("userFunding", startTime="$since")._replace(page=_PAGE),
-        "quote": Call("publicPostInfo", {"type": "l2Book", "coin": "$symbol"}),
+        "quote": ExchangeRequest("publicPostInfo", {"type": "l2Book", "coin": "$symbol"}),
         "balances": _info("clearinghouseState"),
         "balances spot": _info("spotClearinghouseState", "balances"),
         "positions": _info("clearinghouseState", "assetPositions"),
         "agents": _info("extraAgents"),
         "role": _info("userRole"),
         "mode": _info("userAbstraction"),
-        "leverage": Call(
+        "leverage": ExchangeRequest(
             _ACT, {"action": {"type": "updateLeverage", "asset": "$asset", "isCross": "$cross", "leverage": "$to"}}
         ),
     }

@@ -9,7 +9,7 @@ import ccxt
 from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_client import exact
-from quorum.connectors.venues.ccxt_table import NARROW_BAND, Call, TableVenue
+from quorum.connectors.venues.ccxt_table import NARROW_BAND, ExchangeRequest, TableVenue
 from quorum.connectors.venues.ccxt_venue import Row
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
@@ -35,26 +35,30 @@ class OkxVenue(TableVenue):
     AMENDS_STOPS = ATTACHES_STOPS = ("swap",)
     TESTNET = "set_sandbox_mode"
     CALLS: ClassVar = {
-        "place": Call("privatePostTradeOrder", _PLAIN, "data"),
-        "place spot": Call("privatePostTradeOrder", _PLAIN | {"tgtCcy": "base_ccy", "banAmend": True}, "data"),
-        "place stop": Call("privatePostTradeOrderAlgo", _STOP, "data"),
-        "place stop spot": Call("privatePostTradeOrderAlgo", _STOP | {"tgtCcy": "$unit"}, "data"),
-        "attach": Call("privatePostTradeOrder", _PLAIN | {"attachAlgoOrds": [_ATTACHED]}, "data"),
-        "amend": Call("privatePostTradeAmendAlgos", _AMENDED),
-        "cancel": Call("privatePostTradeCancelOrder", _MARKET | {"ordId": "$number"}),
-        "cancel stop": Call("privatePostTradeCancelAlgos", [_MARKET | {"algoId": "$number"}]),
-        "find": Call("privateGetTradeOrder", _MARKET | {"clOrdId": "$id"}, "data"),
-        "find stop": Call("privateGetTradeOrderAlgo", {"algoClOrdId": "$id"}, "data"),
-        "order": Call("privateGetTradeOrder", _MARKET | {"ordId": "$number"}, "data"),
-        "open": Call("privateGetTradeOrdersPending", _MARKET, "data", ("after", "ordId", PAGE)),
-        "open stops": Call("privateGetTradeOrdersAlgoPending", _STOPS, "data", ("after", "algoId", PAGE)),
-        "trades": Call("privateGetTradeFillsHistory", _HISTORY, *_BILLS),
-        "funding": Call("privateGetAccountBillsArchive", _HISTORY | {"type": "8"}, *_BILLS),
-        "quote": Call("publicGetMarketTicker", _MARKET, "data"),
-        "balances": Call("privateGetAccountBalance", {}, "data.0.details"),
-        "positions": Call("privateGetAccountPositions", {"instType": "$category"}, "data"),
-        "leverage": Call("privateGetAccountLeverageInfo", _MARKET | {"mgnMode": "$mode"}, "data"),
-        "set leverage": Call("privatePostAccountSetLeverage", _MARKET | {"mgnMode": "$mode", "lever": "$to"}),
+        "place": ExchangeRequest("privatePostTradeOrder", _PLAIN, "data"),
+        "place spot": ExchangeRequest(
+            "privatePostTradeOrder", _PLAIN | {"tgtCcy": "base_ccy", "banAmend": True}, "data"
+        ),
+        "place stop": ExchangeRequest("privatePostTradeOrderAlgo", _STOP, "data"),
+        "place stop spot": ExchangeRequest("privatePostTradeOrderAlgo", _STOP | {"tgtCcy": "$unit"}, "data"),
+        "attach": ExchangeRequest("privatePostTradeOrder", _PLAIN | {"attachAlgoOrds": [_ATTACHED]}, "data"),
+        "amend": ExchangeRequest("privatePostTradeAmendAlgos", _AMENDED),
+        "cancel": ExchangeRequest("privatePostTradeCancelOrder", _MARKET | {"ordId": "$number"}),
+        "cancel stop": ExchangeRequest("privatePostTradeCancelAlgos", [_MARKET | {"algoId": "$number"}]),
+        "find": ExchangeRequest("privateGetTradeOrder", _MARKET | {"clOrdId": "$id"}, "data"),
+        "find stop": ExchangeRequest("privateGetTradeOrderAlgo", {"algoClOrdId": "$id"}, "data"),
+        "order": ExchangeRequest("privateGetTradeOrder", _MARKET | {"ordId": "$number"}, "data"),
+        "open": ExchangeRequest("privateGetTradeOrdersPending", _MARKET, "data", ("after", "ordId", PAGE)),
+        "open stops": ExchangeRequest("privateGetTradeOrdersAlgoPending", _STOPS, "data", ("after", "algoId", PAGE)),
+        "trades": ExchangeRequest("privateGetTradeFillsHistory", _HISTORY, *_BILLS),
+        "funding": ExchangeRequest("privateGetAccountBillsArchive", _HISTORY | {"type": "8"}, *_BILLS),
+        "quote": ExchangeRequest("publicGetMarketTicker", _MARKET, "data"),
+        "balances": ExchangeRequest("privateGetAccountBalance", {}, "data.0.details"),
+        "positions": ExchangeRequest("privateGetAccountPositions", {"instType": "$category"}, "data"),
+        "leverage": ExchangeRequest("privateGetAccountLeverageInfo", _MARKET | {"mgnMode": "$mode"}, "data"),
+        "set leverage": ExchangeRequest(
+            "privatePostAccountSetLeverage", _MARKET | {"mgnMode": "$mode", "lever": "$to"}
+        ),
     }
     FIELDS: ClassVar = {
         "any": {"symbol": "instId"},

@@ -26,7 +26,7 @@ NARROW_BAND = Decimal("0.003")
 """`Market.price_band` where limits must stay near an index. Bybit's documentation shows 0.5 % for BTC."""
 
 
-class Call(NamedTuple):
+class ExchangeRequest(NamedTuple):
     """Describes a request to an exchange: its endpoint, its parameters, and where the response has the results."""
 
     method: str
@@ -51,7 +51,7 @@ class TableVenue(CcxtVenue):
 
     HAS_DERIVATIVES = HAS_STOPS = True
     LOOKUP_S = 1
-    CALLS: ClassVar[Mapping[str, Call]]
+    CALLS: ClassVar[Mapping[str, ExchangeRequest]]
     """`place`, `cancel`, `find`, `order` (by the venue's id), `open`, `trades`, `funding`, `quote`, `balances` and
     `positions`. Optional: `find ended`, `open stops`, `amend`, `attach` (an entry with its stop), and variants such as
     `place stop` or `balances spot`."""

@@ -28,7 +28,7 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.hanging_requests import GaveWayError
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import (
@@ -89,7 +89,7 @@ class CcxtVenue(Venue):
 
     def __init__(
         self,
-        account: Account,
+        account: AccountSettings,
         instruments: Sequence[Instrument],
         credentials: Credentials,
         url: str | None = None,

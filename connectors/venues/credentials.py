@@ -12,7 +12,7 @@ import msgspec
 
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import aws_secret
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.errors import SecretError
 
 MIN_SECRET_CHARS = 32
@@ -46,7 +46,7 @@ class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return text
 
 
-def credentials_of(account: Account, environment: Mapping[str, str] = VARIABLES) -> Credentials:
+def credentials_of(account: AccountSettings, environment: Mapping[str, str] = VARIABLES) -> Credentials:
     """Read `QUORUM_VENUE_<ACCOUNT>_KEY`, `_SECRET` and `_PASSWORD`, or the AWS secret that `_SECRET_ID` names.
 
     Raises SecretError, which never contains a key.
@@ -69,7 +69,7 @@ def credentials_of(account: Account, environment: Mapping[str, str] = VARIABLES)
     return found
 
 
-def signing_secret(account: Account, credentials: Credentials) -> str:
+def signing_secret(account: AccountSettings, credentials: Credentials) -> str:
     """Return the secret with which an executor on Kafka signs its records. Raises SecretError if there is none."""
     if account.kind != "ccxt" and len(credentials.secret) < MIN_SECRET_CHARS:
         raise SecretError(

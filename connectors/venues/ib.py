@@ -22,7 +22,7 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
 from quorum.connectors.venues.tws import Messages, Tws
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import Side
@@ -74,7 +74,7 @@ class IbVenue(Venue):
 
     def __init__(
         self,
-        account: Account,
+        account: AccountSettings,
         instruments: Sequence[Instrument],
         credentials: Credentials,
         url: str | None = None,

@@ -29,7 +29,7 @@ from quorum.connectors.proxy import proxy_for
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import OutageError, VenueError
 from quorum.schemas.venue import (
@@ -87,7 +87,7 @@ class MetaTraderVenue(Venue):
 
     def __init__(
         self,
-        account: Account,
+        account: AccountSettings,
         instruments: Sequence[Instrument],
         credentials: Credentials,
         url: str | None = None,

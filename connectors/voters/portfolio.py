@@ -17,11 +17,11 @@ from quorum.schemas.events.verdicts import (
     InstructionPart,
     OpinionPart,
     PricePart,
-    Question,
+    QuestionEvent,
     VerdictRequested,
 )
 
-Q = TypeVar("Q", bound=Question)
+Q = TypeVar("Q", bound=QuestionEvent)
 
 
 def by_symbol(question: Q) -> dict[str, Q]:
@@ -45,12 +45,12 @@ def by_symbol(question: Q) -> dict[str, Q]:
     return {base if bases[base := base_of(each.instrument)] == 1 else each.instrument: each for each in single}
 
 
-def symbols_of(question: Question) -> dict[str, bool]:
+def symbols_of(question: QuestionEvent) -> dict[str, bool]:
     """Return the symbols that an answer may weight, and whether each may be short."""
     return {symbol: _may_short(each) for symbol, each in by_symbol(question).items()}
 
 
-def _may_short(question: Question) -> bool:
+def _may_short(question: QuestionEvent) -> bool:
     return any(part.shortable for part in question.prompt if type(part) is PricePart)
 
 

@@ -15,10 +15,10 @@ from quorum.api.errors import handle_errors
 from quorum.api.idempotent_commands import Commander
 from quorum.api.routes import overview
 from quorum.api.security import login
-from quorum.api.security.access import Access
+from quorum.api.security.access import ServerAccess
 from quorum.api.security.guard import Guard
-from quorum.api.served_books import Sources
-from quorum.api.shared_results import Feed
+from quorum.api.served_books import ServedBooks
+from quorum.api.shared_results import Broadcast
 from quorum.runtime.garbage_collection import freeze, gc_paused
 
 FIRST = login, web, overview
@@ -33,7 +33,7 @@ LAZY_FOR_S = 1.5
 UPLOAD = "/api/v1/archives"
 
 
-def create_app(sources: Sources, access: Access, *, is_lazy: bool = False) -> FastAPI:
+def create_app(sources: ServedBooks, access: ServerAccess, *, is_lazy: bool = False) -> FastAPI:
     """Build the web application that serves these books.
 
     In lazy mode it starts faster, by importing numpy and the routes in `LATER` only after `LAZY_FOR_S` or when a
@@ -67,7 +67,7 @@ def create_app(sources: Sources, access: Access, *, is_lazy: bool = False) -> Fa
         generate_unique_id_function=lambda route: route.name,
     )
     app.state.sources, app.state.access, app.state.commander = sources, access, Commander(sources)
-    app.state.feed = Feed()
+    app.state.feed = Broadcast()
     for module in FIRST:
         app.include_router(module.router)
     if is_lazy:

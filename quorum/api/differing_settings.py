@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.api.served_books import Source
+from quorum.api.served_books import ServedBook
 from quorum.replay.difference.changes import PARAMETER, SECTIONS, rule_option
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -30,7 +30,7 @@ class DifferingSettings(msgspec.Struct, frozen=True):
     """The settings that differ even between runs with the same rule and instruments."""
 
 
-def differing_settings(runs: Sequence[Source]) -> DifferingSettings:
+def differing_settings(runs: Sequence[ServedBook]) -> DifferingSettings:
     """Compare the books of runs. A rule's parameter is compared only among the runs whose rule has it."""
     parameters = {path: x for path, x in _parameters(runs) if len(set(x) - {None}) > 1}
     others = {path: x for path, x in _settings(runs) if len(set(x)) > 1}
@@ -40,7 +40,7 @@ def differing_settings(runs: Sequence[Source]) -> DifferingSettings:
     return DifferingSettings([run.id for run in runs], ranked, tuned)
 
 
-def _settings(runs: Sequence[Source]) -> Iterator[tuple[str, list[Value]]]:
+def _settings(runs: Sequence[ServedBook]) -> Iterator[tuple[str, list[Value]]]:
     yield "cash", [float(run.sections["cash"]) for run in runs]
     for name in SECTIONS:
         sections = [run.sections[name] for run in runs]
@@ -51,7 +51,7 @@ def _settings(runs: Sequence[Source]) -> Iterator[tuple[str, list[Value]]]:
                     yield f"{name}.{field.encode_name}", [float(x) if isinstance(x, Decimal) else x for x in values]
 
 
-def _parameters(runs: Sequence[Source]) -> Iterator[tuple[str, list[Value]]]:
+def _parameters(runs: Sequence[ServedBook]) -> Iterator[tuple[str, list[Value]]]:
     strategies = [run.sections["strategy"] for run in runs]
     by_rule: dict[Code | None, dict[str, Any]] = {}
     for each in strategies:

@@ -11,7 +11,7 @@ from fastapi.exceptions import RequestValidationError
 from starlette.requests import HTTPConnection
 
 from quorum.api.route_helpers import Json
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.schemas.errors import LogError, NotFoundError, QuorumError
 
 MAX_DETAIL = 1_000
@@ -24,7 +24,7 @@ class Problem(msgspec.Struct, frozen=True):
     detail: str
 
 
-def without_paths(sentence: str, sources: Sources) -> str:
+def without_paths(sentence: str, sources: ServedBooks) -> str:
     """Return a message with each run's folder replaced by its id, and other paths by their last part."""
     runs = {str(source.folder): source.id for source in sources.all() if "/" in str(source.folder)}
     for folder in sorted(runs, key=len, reverse=True):

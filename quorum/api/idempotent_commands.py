@@ -15,12 +15,12 @@ import msgspec
 from fastapi import HTTPException
 
 from quorum.api.security.credentials import Credential, digest
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.schemas.checks import check
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.refusals import DUPLICATE, reason_class
-from quorum.streams.ops.command_outcome import NOT_SENT, Outcome, Status
+from quorum.streams.ops.command_outcome import NOT_SENT, CommandOutcome, Status
 
 if TYPE_CHECKING:
     from quorum.streams.event_log import EventLog
@@ -45,7 +45,7 @@ class Receipt(msgspec.Struct, frozen=True):
 class Commander:
     """Sends callers' commands to live books, in its own threads, so that replays and slow readers never delay one."""
 
-    def __init__(self, sources: Sources) -> None:
+    def __init__(self, sources: ServedBooks) -> None:
         self._sources = sources
         self._waiting: Counter[bool] = Counter()
         """Commands under way, by whether an operator sent them, so that proposals cannot crowd out a pause."""
@@ -91,7 +91,7 @@ class Commander:
         if not outcome.seq and reason_class(outcome.refused) in (DUPLICATE, "conflict"):
             await self._sources.until(entry, wait_s)  # the first attempt is in the journal, but may not be read yet
             earlier = entry()
-            outcome = await self._follow(event_log, caller, event, earlier, wait_s) if earlier else Outcome()
+            outcome = await self._follow(event_log, caller, event, earlier, wait_s) if earlier else CommandOutcome()
         detail = outcome.sentence(event, wait_s)
         if earlier:
             detail += " (it was sent before and not repeated; later commands may have undone it)"
@@ -99,7 +99,7 @@ class Commander:
 
     async def _follow(
         self, event_log: EventLog, caller: Credential, event: Command, seq: int, wait_s: float
-    ) -> Outcome:
+    ) -> CommandOutcome:
         """Send a command unless it has a journal record, and wait for its effect."""
         from quorum.streams.ops import commands  # noqa: PLC0415 - serving runs needs none of the live system
 

@@ -13,7 +13,7 @@ from starlette.responses import JSONResponse
 
 from quorum.api.idempotent_commands import Commander
 from quorum.api.security.credentials import Credential, Scope
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.schemas.fields import LATEST_NS
 
 RETURNED: list[object] = []
@@ -62,7 +62,7 @@ async def _caller(request: HTTPConnection) -> object:
     return request.state.caller
 
 
-Served = Annotated[Sources, held("sources")]
+Served = Annotated[ServedBooks, held("sources")]
 Commands = Annotated[Commander, held("commander")]
 Caller = Annotated[Credential, Depends(_caller)]
 BookId = Annotated[str, Path(description="An id from /api/v1/books, such as `live:btc` or `run:demo`.")]

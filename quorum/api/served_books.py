@@ -30,7 +30,7 @@ from quorum.storage.study import STUDY, Study
 if TYPE_CHECKING:
     from quorum.reports.timeline.timeline import Timeline
     from quorum.streams.event_log import EventLog
-    from quorum.streams.ops.live_timelines import Follower
+    from quorum.streams.ops.live_timelines import TimelineFollower
 
 MAX_LOADED_RUNS = 4
 MAX_DEPTH = 3
@@ -71,7 +71,7 @@ class StudySummary(msgspec.Struct, frozen=True):
     written_at: int
 
 
-class Source(msgspec.Struct, frozen=True, kw_only=True):
+class ServedBook(msgspec.Struct, frozen=True, kw_only=True):
     """One item that the server shows, with its summary: a backtest, a live book, or a set of backtests
     such as a sweep.
     """
@@ -96,7 +96,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
         return hash(self.id)
 
 
-class Sources:
+class ServedBooks:
     """Finds books by id. Ids come from requests, so they are looked up and never turned into paths."""
 
     def __init__(
@@ -117,10 +117,10 @@ class Sources:
         """Changes with the list of runs and studies."""
         self._ids: dict[str, str] = {}
         """By folder."""
-        self.follower: Follower | None = None
+        self.follower: TimelineFollower | None = None
         self.problem = ""
         """Why live books are no longer updated; empty while they are."""
-        self._runs: dict[str, Source] = {}
+        self._runs: dict[str, ServedBook] = {}
         self._loaded: dict[str, tuple[int, asyncio.Future[Timeline]]] = {}
         """When each loaded run was written, and its timeline. The one used last comes last."""
         self._loader = ThreadPoolExecutor(1, "runs")
@@ -134,37 +134,39 @@ class Sources:
                 raise ArchiveError(f"{root}: contains no run; name the --out folder of `quorum replay`")
         self._add_found(*_changes(self._roots, self._versions()))
 
-    def live(self) -> dict[Source, Timeline]:
+    def live(self) -> dict[ServedBook, Timeline]:
         """Return the live books, sorted by name."""
         timelines = sorted(self.follower.timelines.items()) if self.follower else ()
-        return {Source(id=f"live:{name}", kind="live", name=name): each for name, each in timelines if each.last_seq}
+        return {
+            ServedBook(id=f"live:{name}", kind="live", name=name): each for name, each in timelines if each.last_seq
+        }
 
-    def all(self) -> list[Source]:
+    def all(self) -> list[ServedBook]:
         """Return the live books, then the runs."""
         return [*self.live(), *(each for each in list(self._runs.values()) if not each.study)]
 
-    def studies(self) -> list[Source]:
+    def studies(self) -> list[ServedBook]:
         """Return the sweeps, experiments and arenas."""
         return [each for each in list(self._runs.values()) if each.study]
 
-    def find(self, id: str) -> Source:
+    def find(self, id: str) -> ServedBook:
         """Return the live book or the run with this id. Raises NotFoundError."""
         for source in self.all():
             if source.id == id:
                 return source
         raise NotFoundError(f"no book has the id {id[:80]!r}; /api/v1/books lists them")
 
-    def find_result(self, id: str) -> tuple[Source, Path]:
+    def find_result(self, id: str) -> tuple[ServedBook, Path]:
         """Return a run or a study, and its folder. Raises NotFoundError."""
         if (source := self._runs.get(id)) is None or source.folder is None:
             raise NotFoundError(f"no run or study has the id {id[:80]!r}; /api/v1/books lists them")
         return source, source.folder
 
-    def add_run(self, folder: Path) -> Source:
+    def add_run(self, folder: Path) -> ServedBook:
         """Serve a run under the name of its folder. Raises ArchiveError if it is none."""
         return self._add(_read(folder.resolve()))
 
-    def _add(self, source: Source) -> Source:
+    def _add(self, source: ServedBook) -> ServedBook:
         folder = Path(str(source.folder))
         name = folder.parent.name if folder.name == "run" else folder.name
         slug = f"{'study' if source.study else 'run'}:{re.sub(r'[^A-Za-z0-9_.=-]+', '-', name)[:60]}"
@@ -180,7 +182,7 @@ class Sources:
         """Bring the list of runs up to date. The folders are read in a thread."""
         self._add_found(*await asyncio.to_thread(_changes, self._roots, self._versions()))
 
-    def _add_found(self, found: list[Source], gone: list[str], skipped: list[str]) -> None:
+    def _add_found(self, found: list[ServedBook], gone: list[str], skipped: list[str]) -> None:
         self.skipped = skipped
         for folder in gone:
             self.remove(self._ids.get(folder, ""))
@@ -242,7 +244,7 @@ class Sources:
             await loop.run_in_executor(thread, follower.close)
             thread.shutdown()
 
-    async def _follow(self, follower: Follower, thread: ThreadPoolExecutor) -> None:
+    async def _follow(self, follower: TimelineFollower, thread: ThreadPoolExecutor) -> None:
         try:
             while True:
                 if messages := await asyncio.get_running_loop().run_in_executor(thread, follower.poll):
@@ -255,7 +257,7 @@ class Sources:
             self.problem = f"Live books are no longer updated ({reason}); restart the server."
 
 
-def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[Source], list[str], list[str]]:
+def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[ServedBook], list[str], list[str]]:
     """Return what is new or was written again, the folders that are gone, and a sentence for each unreadable one."""
     folders = dict.fromkeys(each for root in roots for each in _runs_in(root, MAX_DEPTH))
     gone = [each for each in known if each not in folders and not any(_runs_in(each, 0))]
@@ -271,17 +273,17 @@ def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[Source],
     return found, gone, skipped
 
 
-def _read(folder: Path) -> Source:
+def _read(folder: Path) -> ServedBook:
     written_at, summary = _written_at(str(folder)), None
     if (folder / STUDY).exists() and not (folder / BOOK).exists():
         whole = Study.read(folder)
         study = StudySummary(whole.kind, whole.significance, len(whole.rows), Label.read(folder), written_at)
-        return Source(kind="run", name=folder.name, folder=folder, written_at=written_at, study=study)
+        return ServedBook(kind="run", name=folder.name, folder=folder, written_at=written_at, study=study)
     book = RunDir(folder).book()
     with suppress(OSError, *UNREADABLE):
         summary = msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)
     rule = book.strategy.code.file.removesuffix(".py") if book.strategy.code else str(book.strategy.rule)
-    return Source(
+    return ServedBook(
         kind="run",
         name=book.name,
         folder=folder,

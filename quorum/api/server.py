@@ -15,7 +15,7 @@ from starlette.applications import Starlette
 from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from quorum.api.security.access import Access
+from quorum.api.security.access import ServerAccess
 from quorum.schemas.errors import QuorumError
 
 OPEN_FILES = 10_240
@@ -95,7 +95,7 @@ class _Server(uvicorn.Server):
             await super().shutdown(sockets)
 
 
-def server_of(app: ASGIApp, access: Access) -> uvicorn.Server:
+def server_of(app: ASGIApp, access: ServerAccess) -> uvicorn.Server:
     """Return a server for a guarded application: `server_of(app, access).run([listen(host, port)])`."""
     config = uvicorn.Config(
         app,

@@ -35,7 +35,7 @@ class Derived(Generic[T]):
         return await asyncio.shield(result)
 
 
-class Feed:
+class Broadcast:
     """Sends every client of a channel the same messages. Nothing is queued, so a slow one delays nobody."""
 
     def __init__(self) -> None:

@@ -31,7 +31,7 @@ Floats = npt.NDArray[np.float64]
 OUTSIDE_RANGE = "lies outside low to high"
 
 
-class Check(NamedTuple):
+class ColumnCheck(NamedTuple):
     """A condition on one column."""
 
     field: str
@@ -42,8 +42,8 @@ class Check(NamedTuple):
     """Whether a column passes if its minimum and maximum do. Finding those is faster than building a mask."""
 
 
-def _time(field: str) -> Check:
-    return Check(
+def _time(field: str) -> ColumnCheck:
+    return ColumnCheck(
         field,
         "is not a time in nanoseconds since 1970 (before 2100)",
         lambda c: (c[field] <= EARLIEST_NS) | (c[field] >= LATEST_NS),
@@ -51,14 +51,14 @@ def _time(field: str) -> Check:
     )
 
 
-def _bounded(field: str, bounds: Range) -> Check:
-    return Check(
+def _bounded(field: str, bounds: Range) -> ColumnCheck:
+    return ColumnCheck(
         field, bounds.refusal, lambda c: ~((c[field] >= bounds.low) & (c[field] <= bounds.high)), is_interval=True
     )
 
 
-def _in_range(field: str) -> Check:
-    return Check(field, OUTSIDE_RANGE, lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
+def _in_range(field: str) -> ColumnCheck:
+    return ColumnCheck(field, OUTSIDE_RANGE, lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
 
 
 def _skewed(columns: Columns) -> Mask:
@@ -70,16 +70,16 @@ def _skewed(columns: Columns) -> Mask:
 _TIMES = (
     _time("occurred_at"),
     _time("observed_at"),
-    Check("observed_at", f"lies more than {MAX_CLOCK_SKEW_NS / 1e9:g} s before occurred_at", _skewed),
+    ColumnCheck("observed_at", f"lies more than {MAX_CLOCK_SKEW_NS / 1e9:g} s before occurred_at", _skewed),
 )
 
-CHECKS: dict[str, tuple[Check, ...]] = {
+CHECKS: dict[str, tuple[ColumnCheck, ...]] = {
     "bars": (
         *_TIMES,
         *(_bounded(field, PRICE) for field in ("open", "high", "low", "close")),
         _bounded("interval_ns", POSITIVE_INT),
         _bounded("volume", SIZE_OR_ZERO),
-        Check("high", "is below low", lambda c: c["high"] < c["low"]),
+        ColumnCheck("high", "is below low", lambda c: c["high"] < c["low"]),
         _in_range("open"),
         _in_range("close"),
     ),
@@ -92,7 +92,7 @@ CHECKS: dict[str, tuple[Check, ...]] = {
         *_TIMES,
         _bounded("price", PRICE),
         _bounded("size", SIZE),
-        Check("side", "is not 1, -1 or 0", lambda c: (c["side"] < -1) | (c["side"] > 1), is_interval=True),
+        ColumnCheck("side", "is not 1, -1 or 0", lambda c: (c["side"] < -1) | (c["side"] > 1), is_interval=True),
     ),
     "quotes": (
         *_TIMES,
@@ -100,13 +100,13 @@ CHECKS: dict[str, tuple[Check, ...]] = {
         _bounded("ask", PRICE),
         _bounded("bid_size", SIZE_OR_ZERO),
         _bounded("ask_size", SIZE_OR_ZERO),
-        Check("bid", "is above ask: a crossed quote", lambda c: c["bid"] > c["ask"]),
+        ColumnCheck("bid", "is above ask: a crossed quote", lambda c: c["bid"] > c["ask"]),
     ),
 }
 """Checks by kind of row."""
 
 
-def faults(kind: str, columns: Columns, signed: Callable[[], Mask] | None = None) -> Iterator[tuple[Check, Mask]]:
+def faults(kind: str, columns: Columns, signed: Callable[[], Mask] | None = None) -> Iterator[tuple[ColumnCheck, Mask]]:
     """Validate columns of market data, and yield each check that fails with the mask of the rows that fail it.
 
     `kind` is the type of data, such as `bars`, and columns are named as in the archive. `signed` returns a mask of the

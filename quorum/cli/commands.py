@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from typer._click import Context, HelpFormatter
 
 
-class Entry(NamedTuple):
+class TopCommand(NamedTuple):
     """A top-level command. `target` is `module:name` below `quorum.cli`, of a function or of a `typer.Typer`.
 
     A function's help ends with its module's `EXAMPLES`, if they are too long for its docstring.
@@ -38,34 +38,42 @@ class Entry(NamedTuple):
 
 PANELS = {
     "Backtest": {
-        "demo": Entry("backtest.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
-        "new": Entry("book.new:new", "Write a starter book, a strategy file, or the examples."),
-        "replay": Entry("backtest.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."),
-        "sweep": Entry("backtest.sweep:sweep", "Backtest many settings, and compare the results."),
-        "compare": Entry("backtest.compare:compare", "Compare a run with another, or a live run with its backtest."),
-        "explain": Entry("backtest.explain:explain", "Show where a run's profit came from, and whether it is luck."),
-        "why": Entry("backtest.why:why", "Explain an order, a verdict, or why there was no trade."),
-        "audit": Entry("backtest.replay:audit", "Repeat a run, and check that it gives the same log."),
-        "strategy": Entry("book.strategy:commands", "List the built-in rules; check and trust your own."),
+        "demo": TopCommand("backtest.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
+        "new": TopCommand("book.new:new", "Write a starter book, a strategy file, or the examples."),
+        "replay": TopCommand(
+            "backtest.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."
+        ),
+        "sweep": TopCommand("backtest.sweep:sweep", "Backtest many settings, and compare the results."),
+        "compare": TopCommand(
+            "backtest.compare:compare", "Compare a run with another, or a live run with its backtest."
+        ),
+        "explain": TopCommand(
+            "backtest.explain:explain", "Show where a run's profit came from, and whether it is luck."
+        ),
+        "why": TopCommand("backtest.why:why", "Explain an order, a verdict, or why there was no trade."),
+        "audit": TopCommand("backtest.replay:audit", "Repeat a run, and check that it gives the same log."),
+        "strategy": TopCommand("book.strategy:commands", "List the built-in rules; check and trust your own."),
     },
     "Data": {
-        "import": Entry("data.importing:import_", "Import your market data or texts into an archive."),
-        "data": Entry("data.commands:commands", "Download, check and query data; show event schemas."),
+        "import": TopCommand("data.importing:import_", "Import your market data or texts into an archive."),
+        "data": TopCommand("data.commands:commands", "Download, check and query data; show event schemas."),
     },
     "Models": {
-        "models": Entry("models.commands:commands", "Test, record and train voters; rank them with `quorum arena`."),
+        "models": TopCommand(
+            "models.commands:commands", "Test, record and train voters; rank them with `quorum arena`."
+        ),
     },
     "Live": {
-        "paper": Entry("live.paper:paper", "Trade one book on live prices with simulated money."),
-        "live": Entry("live.live:live", "Trade a book as it is written, with real money if it has accounts."),
-        "status": Entry("live.status:status", "Show state, equity, positions and alerts of running books."),
-        "books": Entry("live.books:commands", "Start, change, export or retire running books."),
-        "control": Entry("live.control:commands", "Pause, resume or kill a book; approve what waits for you."),
-        "venue": Entry("venue.commands:commands", "Simulate an exchange; check or reconcile an account."),
+        "paper": TopCommand("live.paper:paper", "Trade one book on live prices with simulated money."),
+        "live": TopCommand("live.live:live", "Trade a book as it is written, with real money if it has accounts."),
+        "status": TopCommand("live.status:status", "Show state, equity, positions and alerts of running books."),
+        "books": TopCommand("live.books:commands", "Start, change, export or retire running books."),
+        "control": TopCommand("live.control:commands", "Pause, resume or kill a book; approve what waits for you."),
+        "venue": TopCommand("venue.commands:commands", "Simulate an exchange; check or reconcile an account."),
     },
     "Tools": {
-        "serve": Entry("serve:serve", "Explore runs and live books in a browser, and serve the API."),
-        "ops": Entry("ops.commands:commands", "Run a deployment: workers, access, alerts, the lake, MCP."),
+        "serve": TopCommand("serve:serve", "Explore runs and live books in a browser, and serve the API."),
+        "ops": TopCommand("ops.commands:commands", "Run a deployment: workers, access, alerts, the lake, MCP."),
     },
 }
 COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}
@@ -106,7 +114,7 @@ class _Leaf(TyperCommand, _PlainDefaults):
     """A top-level command that is not a group."""
 
 
-class Root(TyperGroup, _PlainDefaults):
+class RootGroup(TyperGroup, _PlainDefaults):
     """The `quorum` group. It answers a name that is not a command, at any depth, with the right one."""
 
     def list_commands(self, ctx: Context) -> list[str]:
@@ -171,7 +179,7 @@ def _tidy_help(command: Command) -> None:
         _tidy_help(each)
 
 
-def _check_names(root: Root, ctx: Context, args: list[str]) -> None:
+def _check_names(root: RootGroup, ctx: Context, args: list[str]) -> None:
     """Raise QuorumError, which names the right command, unless `args` start with the path of one."""
     command: Command | None = root
     depth = 0

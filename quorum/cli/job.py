@@ -11,7 +11,7 @@ import threading
 
 from quorum.cli.main import run
 from quorum.connectors.environment import JOB
-from quorum.display.console import Bar
+from quorum.display.console import ProgressBar
 from quorum.strategies.confined_process import limit
 
 MAX_BYTES = 8 << 30
@@ -30,7 +30,7 @@ def _main(commands: list[list[str]], digests: list[str]) -> None:
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
     # This forbids other books, untrusted code and calls outside a budget, also in child processes.
     os.environ[JOB] = " ".join(digests) or "no-book"
-    Bar.is_watched = True
+    ProgressBar.is_watched = True
     if commands[-1][0] != "paper":
         limit(MAX_BYTES, MAX_BYTES)
     for arguments in commands:

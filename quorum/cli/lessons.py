@@ -10,14 +10,14 @@ import orjson
 from msgspec.structs import replace
 
 from quorum.agents.memory.lessons import cases
-from quorum.agents.memory.search import Case, search
+from quorum.agents.memory.search import TradeCase, search
 from quorum.agents.memory.status import LessonEvent, lessons_in
 from quorum.agents.state.memory import Lesson
 from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.live_connection import log_of, running_desk
 from quorum.cli.printing import print_table, say, tell
 from quorum.display.formats import day
-from quorum.replay.settings import Settings
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, read_cases, read_lessons, summary_of, win_rates
 from quorum.schemas.base import NS_PER_DAY
@@ -31,15 +31,15 @@ from quorum.storage.rundir import open_run
 from quorum.storage.time_span import parse_span
 
 
-class History(NamedTuple):
+class TradesAndLessons(NamedTuple):
     """A book's closed trades and its lessons, oldest first."""
 
     book: Book
-    cases: list[Case]
+    cases: list[TradeCase]
     lessons: list[Lesson]
 
 
-def of_run(folder: Path) -> History:
+def of_run(folder: Path) -> TradesAndLessons:
     """Read a run's closed trades and lessons. Raises ArchiveError if the folder has no run, or no trade records."""
     run = open_run(folder)
     book, cases = run.book(), read_cases(run)
@@ -48,12 +48,12 @@ def of_run(folder: Path) -> History:
             f"{folder}: recorded no trade's conditions; replay with `lessons.learn: true`, or run"
             " `quorum control learn` on the BOOK.yaml"
         )
-    return History(book, cases, read_lessons(run))
+    return TradesAndLessons(book, cases, read_lessons(run))
 
 
 def of_backtest(
     path: Path, overrides: list[str] | None, archive: str | None, start: str | None, end: str | None
-) -> History:
+) -> TradesAndLessons:
     """Backtest a book file, print the run's caveats, and return its closed trades for a search for lessons.
 
     The backtest records each trade's conditions, but does not review them while it runs.
@@ -61,20 +61,22 @@ def of_backtest(
     book, span = load_book(path, overrides, archive), parse_span(start, end)
     book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
     with TemporaryDirectory() as folder:
-        settings = Settings.of(book, path, archive, span, None, out=Path(folder) / "run", report=False, log="decisions")
+        settings = BacktestOptions.of(
+            book, path, archive, span, None, out=Path(folder) / "run", report=False, log="decisions"
+        )
         tell(*completed(book, settings).caveats)
         return of_run(settings.out)
 
 
-def of_live(name: str) -> History:
+def of_live(name: str) -> TradesAndLessons:
     """Return a live book's latest trades and open lessons. Raises QuorumError if it does not run or keeps no trades."""
     desk = running_desk(name)
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
-    return History(desk.book, cases(desk), list(desk.memory.lessons.lessons.values()))
+    return TradesAndLessons(desk.book, cases(desk), list(desk.memory.lessons.lessons.values()))
 
 
-def print_history(history: History, *, with_rates: bool) -> None:
+def print_history(history: TradesAndLessons, *, with_rates: bool) -> None:
     """Print the lessons with their evidence, and before them the win rates if requested."""
     if with_rates:
         _print_rates(history)
@@ -99,7 +101,7 @@ def print_review(book: str, seq: int) -> None:
         _print(*summary_of(lesson), *([approve] if lesson.status == "waiting" else []))
 
 
-def print_search(history: History) -> None:
+def print_search(history: TradesAndLessons) -> None:
     """Search a run's latest trades for conditions under which it lost, as a live book's review would.
 
     Print each candidate lesson with its evidence, and then those that pass as YAML to paste into the book.
@@ -126,7 +128,7 @@ def print_search(history: History) -> None:
     )
 
 
-def _print_rates(history: History) -> None:
+def _print_rates(history: TradesAndLessons) -> None:
     if not history.cases:
         _print("No trade has closed.")
         return

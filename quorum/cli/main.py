@@ -13,7 +13,7 @@ import typer
 from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.command_suggestions import OPTION_GUESSES
-from quorum.cli.commands import Root
+from quorum.cli.commands import RootGroup
 from quorum.display.output import guard_output
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.runtime.garbage_collection import freeze
@@ -33,7 +33,7 @@ Then, on your own data:
 
 app = typer.Typer(
     name="quorum",
-    cls=Root,
+    cls=RootGroup,
     help=HELP,
     epilog="Add --help to a command for its options and examples. `quorum new docs` writes the docs into docs/.",
     no_args_is_help=True,
@@ -150,12 +150,12 @@ def _dispatch() -> NoReturn:
     except typer.Abort:
         _exit_with_error("no answer was given, so nothing was done", 1)
     except Exception as error:
-        from quorum.strategies.host.errors import AnswerError, own_traceback
+        from quorum.strategies.host.errors import StrategyAnswerError, own_traceback
 
         if isinstance(error, QuorumError) or not (traceback := own_traceback(error)):
             raise
         sys.stderr.write(traceback)
-        sys.exit(AnswerError.exit_code)
+        sys.exit(StrategyAnswerError.exit_code)
 
 
 def _usage_sentence(error: UsageError) -> str:

@@ -40,11 +40,11 @@ def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool
     Raises QuorumError if a key is missing, or if the book follows news and the period has none. Exits if declined.
     """
     from quorum.archive.reader.archive import open_archive
-    from quorum.replay.cassette.find_questions import Span, estimate
+    from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
     from quorum.replay.progress import replay_progress
     from quorum.reports.measures.caveats import of_cutoffs
 
-    span = Span(sources.archive, sources.start_ns, sources.end_ns)
+    span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
     archive = open_archive(span.archive, book, span.start_ns, span.end_ns)
     with interruptible(), replay_progress() as on_progress:
         found = estimate(book, span, cassette, on_progress, archive)

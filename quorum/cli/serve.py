@@ -16,7 +16,7 @@ from quorum.cli.printing import say, tell
 from quorum.runtime.garbage_collection import freeze, gc_paused
 
 if TYPE_CHECKING:
-    from quorum.api.security.access import Access
+    from quorum.api.security.access import ServerAccess
 
 WORKSPACE = typer.Option(
     exists=True,
@@ -63,7 +63,7 @@ def serve(
     """
     with gc_paused():
         from quorum.api.security.access import access_of
-        from quorum.api.served_books import Sources
+        from quorum.api.served_books import ServedBooks
         from quorum.api.server import listen, server_of
         from quorum.streams.workers.lake.source import is_lake, open_sources
 
@@ -72,7 +72,7 @@ def serve(
     if any(map(is_lake, runs or ())):  # the default action would leave the copy of a session on the disk
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     folders = ctx.with_resource(open_sources(runs or (), book))
-    sources = Sources(folders, kafka_log() if live else None, history * 3_600, workspace)
+    sources = ServedBooks(folders, kafka_log() if live else None, history * 3_600, workspace)
     with listen(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
         if live:
@@ -86,7 +86,7 @@ def serve(
         server.run([listener])
 
 
-def announce(access: Access, host: str, port: int) -> None:
+def announce(access: ServerAccess, host: str, port: int) -> None:
     """Print the server's login link or, if the output is not a terminal and may be logged, how to get one."""
     from quorum.api.security.access import LOOPBACK, in_url
     from quorum.api.security.credentials import USUAL

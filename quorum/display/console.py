@@ -33,7 +33,7 @@ class Console(console.Console):
             yield part if part.control else part._replace(text=visible(part.text))
 
 
-class Bar(progress.Progress):
+class ProgressBar(progress.Progress):
     """A progress bar that disappears when done: on standard error if that is a terminal, or in a notebook's cell.
 
     rich needs ipywidgets to draw in a notebook, so there the bar is a line of text that overwrites itself.
@@ -91,7 +91,7 @@ def _columns() -> tuple[progress.ProgressColumn, ...]:
 @contextmanager
 def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
     """Yield a function that advances a progress bar of length `total` by the amount given."""
-    with Bar() as bar:
+    with ProgressBar() as bar:
         task = bar.add_task(what, total=total)
         yield lambda more: bar.update(task, advance=more)
 
@@ -99,7 +99,7 @@ def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
 @contextmanager
 def staged_progress() -> Iterator[Callable[[str, int, int], None]]:
     """Yield a function that shows a step's name, the amount done and the total. It may be called for every item."""
-    with Bar() as bar:
+    with ProgressBar() as bar:
         task, shown = bar.add_task("", total=None), ("", 0)
 
         def show(what: str, done: int, total: int) -> None:
@@ -114,6 +114,6 @@ def staged_progress() -> Iterator[Callable[[str, int, int], None]]:
 @contextmanager
 def counted_progress(what: str) -> Iterator[Callable[[int, int], None]]:
     """Yield a function that sets a progress bar to the amount done and the total."""
-    with Bar() as bar:
+    with ProgressBar() as bar:
         task = bar.add_task(what, total=None)
         yield lambda done, total: bar.update(task, completed=done, total=total)

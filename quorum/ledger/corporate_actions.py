@@ -9,7 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.ledger.money import ZERO, add, divide, floor_to_step, multiply, negative, plain, subtract, to_tick
-from quorum.ledger.position import Position, change_position
+from quorum.ledger.position import BookedPosition, change_position
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, index_of
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import ConsensusReached
@@ -80,7 +80,7 @@ def with_levels(vote: ConsensusReached, factor: float) -> ConsensusReached:
     return replace(vote, stop_price=stop, target_price=target)
 
 
-def book_action(position: Position, action: CorporateActionApplied) -> Decimal:
+def book_action(position: BookedPosition, action: CorporateActionApplied) -> Decimal:
     """Apply a split, a dividend or a delisting to a position, and return the realized PnL."""
     shares = in_new_shares(action.held, action)
     position.quantity = add(subtract(position.quantity, action.held), shares)

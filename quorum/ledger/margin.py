@@ -26,7 +26,7 @@ from quorum.ledger.money import (
 from quorum.schemas.book.instrument import Instrument
 
 
-class Holding(NamedTuple):
+class MarkedPosition(NamedTuple):
     """A position at its last price. Quantity and cost are negative if it is short."""
 
     instrument: Instrument
@@ -58,41 +58,41 @@ class Holding(NamedTuple):
         return percent_of(magnitude(self.value), exact(self.instrument.maintenance_margin_pct))
 
 
-def available(cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
+def available(cash: Decimal, positions: Sequence[MarkedPosition]) -> Decimal:
     """Return the margin that is free for a new position. Only the unrealized PnL of cross positions counts."""
-    for holding in holdings:
-        cash = add(cash, subtract(holding.value if holding.is_cross else holding.cost, holding.margin))
+    for position in positions:
+        cash = add(cash, subtract(position.value if position.is_cross else position.cost, position.margin))
     return cash
 
 
-def cushion(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
-    """Return by how much the margin behind one of the `holdings` exceeds its maintenance margin."""
-    if not holding.is_cross:
-        return subtract(add(holding.margin, subtract(holding.value, holding.cost)), holding.maintenance)
-    for each in holdings:
+def cushion(position: MarkedPosition, cash: Decimal, positions: Sequence[MarkedPosition]) -> Decimal:
+    """Return by how much the margin behind one of the `positions` exceeds its maintenance margin."""
+    if not position.is_cross:
+        return subtract(add(position.margin, subtract(position.value, position.cost)), position.maintenance)
+    for each in positions:
         cash = add(cash, subtract(each.value, each.maintenance) if each.is_cross else subtract(each.cost, each.margin))
     return cash
 
 
-def price_after(holding: Holding, used: Decimal) -> Decimal:
+def price_after(position: MarkedPosition, used: Decimal) -> Decimal:
     """Return the price at which a position has lost a given amount of its spare margin. The result may be negative."""
-    unit = holding._replace(price=ONE, rate=holding.rate or ONE)
+    unit = position._replace(price=ONE, rate=position.rate or ONE)
     above, below = subtract(unit.value, unit.maintenance), add(unit.value, unit.maintenance)
-    first, second = (below, above) if holding.price < ZERO else (above, below)  # maintenance grows again beyond zero
-    price = subtract(holding.price, divide(used, first))
-    return price if (price < ZERO) == (holding.price < ZERO) else divide(multiply(price, first), second)
+    first, second = (below, above) if position.price < ZERO else (above, below)  # maintenance grows again beyond zero
+    price = subtract(position.price, divide(used, first))
+    return price if (price < ZERO) == (position.price < ZERO) else divide(multiply(price, first), second)
 
 
-def liquidation_price(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal | None:
-    """Return the price at which one of the `holdings` is liquidated if no other price moves; None if there is none.
+def liquidation_price(position: MarkedPosition, cash: Decimal, positions: Sequence[MarkedPosition]) -> Decimal | None:
+    """Return the price at which one of the `positions` is liquidated if no other price moves; None if there is none.
 
     It is rounded to a tick on the side that is reached first.
     """
-    if holding.instrument.kind == "spot":
+    if position.instrument.kind == "spot":
         return None
-    price, is_long = price_after(holding, cushion(holding, cash, holdings)), holding.quantity > ZERO
-    tick = price_step(price, holding.instrument.tick_size)
-    if price <= ZERO and holding.instrument.kind == "future":
+    price, is_long = price_after(position, cushion(position, cash, positions)), position.quantity > ZERO
+    tick = price_step(price, position.instrument.tick_size)
+    if price <= ZERO and position.instrument.kind == "future":
         level = level_on_tick(magnitude(price), tick, -1 if is_long else 1)
         return level and level.copy_negate()
     return None if is_long and price <= ZERO else level_on_tick(price, tick, 1 if is_long else -1)

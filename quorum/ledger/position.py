@@ -11,14 +11,14 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import PAYMENTS
 
 
-class Position(msgspec.Struct, kw_only=True):
+class BookedPosition(msgspec.Struct, kw_only=True):
     """A signed quantity, and the signed cost of the open position (quantity times average price times multiplier)."""
 
     quantity: Decimal = ZERO
     cost: Decimal = ZERO
 
 
-def change_position(position: Position, change: Decimal, notional: Decimal) -> Decimal:
+def change_position(position: BookedPosition, change: Decimal, notional: Decimal) -> Decimal:
     """Change a position by a signed quantity with its signed notional. Return the PnL that this realizes."""
     held, cost = position.quantity, position.cost
     total = add(held, change)

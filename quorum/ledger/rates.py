@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from decimal import ROUND_DOWN, Context, Decimal
 
 from quorum.ledger.money import COST_STEP, ONE, ZERO, add, divide, exact, multiply, subtract, to_step, total
-from quorum.ledger.position import Position
+from quorum.ledger.position import BookedPosition
 from quorum.market.frame import Floats
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
@@ -47,7 +47,7 @@ class Rates:
         self.bought_outright = {k for k in self.foreign if is_bought_outright(book.instruments[k], book)}
         """The foreign instruments whose long positions are paid for with exchanged cash."""
 
-    def financed(self, index: int, position: Position) -> Decimal:
+    def financed(self, index: int, position: BookedPosition) -> Decimal:
         """Return the part of a foreign position's cost that was borrowed in its currency, and not converted."""
         return ZERO if index in self.bought_outright and position.quantity > ZERO else position.cost
 

@@ -36,7 +36,7 @@ LABELS: tuple[Label, ...] = ("correct", "hold", "unmeasured", "wrong")
 several models answered a question, the answer whose label comes first here is used."""
 
 
-class Example(NamedTuple):
+class DatasetExample(NamedTuple):
     """A question, a model's answer, and its outcome."""
 
     request: VerdictRequested
@@ -64,11 +64,11 @@ class Example(NamedTuple):
         return "correct" if self.outcome.correct else "wrong"
 
 
-class Split(NamedTuple):
+class DatasetSplit(NamedTuple):
     """Training and validation examples, each in time order."""
 
-    train: list[Example]
-    validation: list[Example]
+    train: list[DatasetExample]
+    validation: list[DatasetExample]
     purged: int
     """Number of examples in neither set, because their horizon may reach into the validation period."""
     at: int
@@ -80,12 +80,12 @@ class Split(NamedTuple):
 # Reading
 
 
-def read_examples(runs: Iterable[Path], model: str = "") -> list[Example]:
+def read_examples(runs: Iterable[Path], model: str = "") -> list[DatasetExample]:
     """Return the answers of one model, or of all, in these runs: one per question, in time order.
 
     Raises ArchiveError if a run kept no questions, or if there is no answer.
     """
-    found: dict[str, Example] = {}
+    found: dict[str, DatasetExample] = {}
     models: set[str] = set()
     for root in runs:
         for example in _of_run(RunDir(root)):
@@ -99,7 +99,7 @@ def read_examples(runs: Iterable[Path], model: str = "") -> list[Example]:
     return sorted(found.values(), key=lambda example: (example.asked_at, example.request.id))
 
 
-def _of_run(run: RunDir) -> Iterator[Example]:
+def _of_run(run: RunDir) -> Iterator[DatasetExample]:
     if run.log_mode() != "full":
         raise ArchiveError(f"{run.root}: its log has no questions and answers; replay it with --log full")
     requests = requests_of(run.events("verdict-requests", QuestionAsked))
@@ -108,7 +108,7 @@ def _of_run(run: RunDir) -> Iterator[Example]:
         request = requests.get(verdict.request_id)
         if request is None:
             raise ArchiveError(f"{run.root}: the log lacks the question of verdict {verdict.id}; it may be truncated")
-        yield Example(request, _on_shown_scale(verdict, request), outcomes.get(verdict.id), render(request))
+        yield DatasetExample(request, _on_shown_scale(verdict, request), outcomes.get(verdict.id), render(request))
 
 
 def _on_shown_scale(verdict: VerdictGiven, request: VerdictRequested) -> VerdictGiven:
@@ -120,7 +120,7 @@ def _on_shown_scale(verdict: VerdictGiven, request: VerdictRequested) -> Verdict
     return msgspec.structs.replace(verdict, stop_price=stop, target_price=target)
 
 
-def _preference(example: Example) -> tuple[int, int, float, str]:
+def _preference(example: DatasetExample) -> tuple[int, int, float, str]:
     verdict = example.verdict
     return LABELS.index(example.label), example.asked_at, -verdict.confidence, verdict.model
 
@@ -128,7 +128,7 @@ def _preference(example: Example) -> tuple[int, int, float, str]:
 # Splitting
 
 
-def split(examples: Sequence[Example], share: float, at: int | None = None) -> Split:
+def split(examples: Sequence[DatasetExample], share: float, at: int | None = None) -> DatasetSplit:
     """Split by time: questions from `at` on are for validation, or the newest `share` of them if `at` is None.
 
     Raises ArchiveError if one side would be empty. A share of 0 makes no validation set.
@@ -138,7 +138,7 @@ def split(examples: Sequence[Example], share: float, at: int | None = None) -> S
     if at is None:
         count = ceil(len(ordered) * share)
         if not count:
-            return Split(ordered, [], 0, 0, gap)
+            return DatasetSplit(ordered, [], 0, 0, gap)
         at = ordered[-count].asked_at
     train = [example for example in ordered if example.asked_at + gap < at]
     validation = [example for example in ordered if example.asked_at >= at]
@@ -148,7 +148,7 @@ def split(examples: Sequence[Example], share: float, at: int | None = None) -> S
             f"a split at {_time(at)} leaves nothing to {side}: the questions span {_time(ordered[0].asked_at)} to"
             f" {_time(ordered[-1].asked_at)}, and training ends {gap / NS_PER_S / 60:,.0f} min before the split"
         )
-    return Split(train, validation, len(ordered) - len(train) - len(validation), at, gap)
+    return DatasetSplit(train, validation, len(ordered) - len(train) - len(validation), at, gap)
 
 
 # Writing
@@ -160,7 +160,7 @@ def answer_of(verdict: VerdictGiven) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def _chat(example: Example) -> dict[str, Any]:
+def _chat(example: DatasetExample) -> dict[str, Any]:
     request, verdict, outcome = example.request, example.verdict, example.outcome
     names = ("return_pct", "horizon_ms", "correct", "best_pct", "worst_pct", "timeframe", "regime")
     measured = outcome and {name: value for name in names if (value := getattr(outcome, name)) is not None}
@@ -182,12 +182,12 @@ def _chat(example: Example) -> dict[str, Any]:
     }
 
 
-def _openai(example: Example) -> dict[str, Any]:
+def _openai(example: DatasetExample) -> dict[str, Any]:
     """Format for OpenAI, whose models are asked for a JSON reply, not for a tool call."""
     return {"messages": _chat(example)["messages"]}
 
 
-def _bedrock(example: Example) -> dict[str, Any]:
+def _bedrock(example: DatasetExample) -> dict[str, Any]:
     return {
         "schemaVersion": BEDROCK_VERSION,
         "system": [{"text": example.prompt.system}],
@@ -198,10 +198,14 @@ def _bedrock(example: Example) -> dict[str, Any]:
     }
 
 
-FORMATS: Mapping[Format, Callable[[Example], dict[str, Any]]] = {"chat": _chat, "openai": _openai, "bedrock": _bedrock}
+FORMATS: Mapping[Format, Callable[[DatasetExample], dict[str, Any]]] = {
+    "chat": _chat,
+    "openai": _openai,
+    "bedrock": _bedrock,
+}
 
 
-class Written(msgspec.Struct, frozen=True, kw_only=True):
+class DatasetFile(msgspec.Struct, frozen=True, kw_only=True):
     """The name, size, digest and line counts of one file of a fine-tuning dataset."""
 
     name: str
@@ -212,7 +216,7 @@ class Written(msgspec.Struct, frozen=True, kw_only=True):
     """Lines by model and label."""
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+class DatasetManifest(msgspec.Struct, frozen=True, kw_only=True):
     """Contents of a dataset and how it was made. The same runs and settings give the same bytes."""
 
     format: Format
@@ -224,12 +228,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     purge_gap_s: float
     purged: int
     prompt_versions: tuple[str, ...]
-    files: tuple[Written, ...]
+    files: tuple[DatasetFile, ...]
 
 
 def export(
     runs: Sequence[Path], out: Path, form: Format, share: float, at: int | None, only: str, model: str
-) -> Manifest:
+) -> DatasetManifest:
     """Export runs' questions and answers as a fine-tuning dataset in a new folder, and return its manifest.
 
     Questions from `at` on, in ns, are for validation, or else the newest `share` of them. `only` is "all" or "correct",
@@ -243,7 +247,7 @@ def export(
     parts = split(examples, share, at)
     files = [(TRAIN, parts.train), (VALIDATION, parts.validation)]
     with NewFolder(out, (TRAIN, VALIDATION, MANIFEST)) as new:
-        manifest = Manifest(
+        manifest = DatasetManifest(
             format=form,
             runs=tuple(log_sha256_of(root) for root in runs),
             model=model,
@@ -259,13 +263,17 @@ def export(
     return manifest
 
 
-def _write(path: Path, examples: Sequence[Example], line_of: Callable[[Example], dict[str, Any]]) -> Written:
+def _write(
+    path: Path, examples: Sequence[DatasetExample], line_of: Callable[[DatasetExample], dict[str, Any]]
+) -> DatasetFile:
     data = b"".join(msgspec.json.encode(line_of(example)) + b"\n" for example in examples)
     path.write_bytes(data)
     counts: dict[str, dict[str, int]] = {}
     for (model, label), count in sorted(Counter((each.verdict.model, each.label) for each in examples).items()):
         counts.setdefault(model, {})[label] = count
-    return Written(name=path.name, lines=len(examples), bytes=len(data), sha256=sha256(data).hexdigest(), counts=counts)
+    return DatasetFile(
+        name=path.name, lines=len(examples), bytes=len(data), sha256=sha256(data).hexdigest(), counts=counts
+    )
 
 
 def _json(value: object) -> str:

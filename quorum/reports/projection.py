@@ -18,7 +18,7 @@ from quorum.ledger.corporate_actions import new_level, restated
 from quorum.ledger.money import ZERO, add, plain, subtract
 from quorum.ledger.triggers import level_of
 from quorum.reports.handlers import handlers_of
-from quorum.reports.resting_orders import Placed, resting, track
+from quorum.reports.resting_orders import RestingPlacement, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
@@ -29,7 +29,7 @@ from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 Halt = control.BookPaused | control.KillSwitchPulled
 
 
-class Mark(NamedTuple):
+class EquityPoint(NamedTuple):
     """Equity at one moment, and the profit after fees since the book began. Deposits are no profit."""
 
     at: int
@@ -38,7 +38,7 @@ class Mark(NamedTuple):
     seq: int = 0
 
     @classmethod
-    def of(cls, event: accounting.EquityMarked) -> Mark:
+    def of(cls, event: accounting.EquityMarked) -> EquityPoint:
         """Return the mark that an event records."""
         profit = subtract(add(event.realised_pnl, event.unrealised_pnl), event.fees)
         return cls(event.observed_at, event.equity, profit, event.seq)
@@ -52,7 +52,7 @@ class Projection:
 
     def __init__(self) -> None:
         self.cash: Decimal | None = None
-        self.mark: Mark | None = None
+        self.mark: EquityPoint | None = None
         """The last equity mark, or a later fill that has closed the last position."""
         self.day: int | None = None
         """The current UTC day, counted from 1970."""
@@ -76,7 +76,7 @@ class Projection:
         self._failure: operations.ProcessingFailed | None = None
         self._entry_prices: dict[str, dict[str, Decimal]] = {}
         """By instrument: the first prices of its last entry and of those that are protected. Replaced, not changed."""
-        self._placements: dict[str, Placed] | None = None
+        self._placements: dict[str, RestingPlacement] | None = None
 
     def copy(self) -> Projection:
         """Return a projection that continues independently."""
@@ -261,11 +261,11 @@ class Projection:
         if (mark := self.mark) and event.seq > mark.seq:
             profit = subtract(event.total_realised_pnl, event.total_fees)
             if subtract(event.cash, profit) == subtract(mark.equity, mark.profit):  # only cash is left
-                self.mark = Mark(event.observed_at, event.cash, profit, event.seq)
+                self.mark = EquityPoint(event.observed_at, event.cash, profit, event.seq)
 
     def on_equity_marked(self, event: accounting.EquityMarked) -> None:
         if self.mark is None or event.seq >= self.mark.seq:
-            self.cash, self.mark = event.cash, Mark.of(event)
+            self.cash, self.mark = event.cash, EquityPoint.of(event)
             self.begin_day(event.observed_at, self.mark.profit)
 
 

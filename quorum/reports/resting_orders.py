@@ -11,7 +11,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 
 
-class Placed(NamedTuple):
+class RestingPlacement(NamedTuple):
     """One order at the venue, placed for the book's order `order`."""
 
     order: str
@@ -19,21 +19,21 @@ class Placed(NamedTuple):
     is_open: bool = False
 
 
-def track(placements: dict[str, Placed], event: PlacementStarted | PlacementChanged | OrderFilled) -> None:
+def track(placements: dict[str, RestingPlacement], event: PlacementStarted | PlacementChanged | OrderFilled) -> None:
     """Update the list of open orders at the venue with one of the executor's events."""
     if isinstance(event, PlacementStarted):
-        placements[event.id] = Placed(event.order, event.quantity)
+        placements[event.id] = RestingPlacement(event.order, event.quantity)
     elif isinstance(event, OrderFilled):
         if placed := placements.get(event.cause):
             placements[event.cause] = placed._replace(left=subtract(placed.left, event.quantity))
     else:
         placed = placements.pop(event.placement, None)
         if event.order and event.quantity:  # only a stop without fills is amended; its start may be too old to be read
-            placed = Placed(event.order, event.quantity)
+            placed = RestingPlacement(event.order, event.quantity)
         if placed and event.status not in DONE:
             placements[event.placement] = placed._replace(is_open=event.status == "open")
 
 
-def resting(placements: dict[str, Placed], order: str) -> Decimal:
+def resting(placements: dict[str, RestingPlacement], order: str) -> Decimal:
     """Return the quantity of one of the book's orders that the venue has confirmed as open."""
     return plain(total(each.left for each in placements.values() if each.order == order and each.is_open))

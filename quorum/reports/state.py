@@ -8,7 +8,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.decisions import (
     BreakerTripped,
@@ -51,7 +51,7 @@ class WorkingOrder(msgspec.Struct, frozen=True, kw_only=True):
     """Quantity that is confirmed to rest at a real venue. Null in a backtest, on paper, or with your own executor."""
 
 
-class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
+class PendingQuestion(msgspec.Struct, frozen=True, kw_only=True):
     """A question whose vote has not ended."""
 
     request: str
@@ -74,7 +74,7 @@ class Margin(msgspec.Struct, frozen=True, kw_only=True):
     expires_at: int | None
 
 
-class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
+class InstrumentStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A book's position in one instrument, with its current signals."""
 
     instrument: str
@@ -132,12 +132,12 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     max_price_age_ns: int
     changed_limits: dict[str, float]
     """Limits in `risk` that operators have changed."""
-    instruments: list[InstrumentState]
+    instruments: list[InstrumentStatus]
     orders: list[WorkingOrder]
     catching_up_until: int
     """End of the backlog that the book is working through; 0 if it has none."""
     breakers: list[BreakerTripped]
-    questions: list[OpenQuestion]
+    questions: list[PendingQuestion]
     confirmations: list[ConfirmationRequested]
     flagged: list[NewsFlagged]
 
@@ -149,7 +149,7 @@ class AccountKind(msgspec.Struct):
     testnet: bool = False
 
 
-def kind_of_money(accounts: Iterable[Account | AccountKind]) -> Money:
+def kind_of_money(accounts: Iterable[AccountSettings | AccountKind]) -> Money:
     """Return the riskiest kind of money among the accounts: `real`, then `unknown`, then `play` (a testnet).
 
     Without accounts, return `paper`. A user's own executor is `unknown`, because Quorum cannot see where it trades.

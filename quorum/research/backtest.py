@@ -16,8 +16,8 @@ import msgspec
 
 from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
-from quorum.replay.run import Run as Replay
-from quorum.replay.settings import Settings, Sources
+from quorum.replay.run import RunningReplay as Replay
+from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.measures.frame_terms import caveat_for_frames
 from quorum.reports.measures.routine import by_importance, digest
 from quorum.research.alternatives import build_alternative, read_vary
@@ -122,7 +122,9 @@ def backtest(
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
     report = bars is None if report is None else report
-    settings = Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report, frame_caveats=caveats)
+    settings = BacktestOptions(
+        **msgspec.structs.asdict(sources), out=folder, log=log, report=report, frame_caveats=caveats
+    )
     running = Replay(built, settings)
     _warn(running.cautions())
     if (ended := run_with_progress(running)).interrupted:
@@ -263,10 +265,10 @@ def _prepared(
         raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
     if len(given.followed) + (rule is not None) > 1:
         raise BookError("pass only one of signal, weights and rule; a rule reads other numbers from `series`")
-    from quorum.research.frames.archive import Frames  # noqa: PLC0415 - loads the importers
+    from quorum.research.frames.archive import FrameArchive  # noqa: PLC0415 - loads the importers
 
     rule = FOLLOWERS[given.followed[0][0]] if given.followed else rule
-    frames = Frames(
+    frames = FrameArchive(
         given.bars, book, lambda own, place: parse_settings(*changed_settings(own, rule, params, changes, place))
     )
     for kind, alternatives in given.followed:

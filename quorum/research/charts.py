@@ -12,7 +12,7 @@ import numpy as np
 
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.curves import drawdowns
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.script_bundle import WEB
@@ -95,7 +95,7 @@ def _trace(points: list[Point], axis: str, **style: object) -> dict[str, Any]:
     return {"mode": "markers", "x": x, "y": values, "text": list(map(escape, texts)), "yaxis": axis, **style}
 
 
-def sweep_chart(outcomes: Sequence[Outcome]) -> Figure:
+def sweep_chart(outcomes: Sequence[SweepOutcome]) -> Figure:
     """Draw the return of each combination of settings that a sweep has tried, in the panels of its page."""
     charts = sweep.sweep_charts(outcomes)
     columns = min(len(charts), sweep.PANELS_ACROSS)

@@ -9,7 +9,7 @@ from typing import Any
 
 from quorum.display.formats import parse_iso
 from quorum.reports.luck.significance import Significance
-from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, ranked, sweep_caveats
+from quorum.reports.measures.sweep_outcomes import HOW_RANKED, SweepOutcome, ranked, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, read_choice
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
@@ -100,7 +100,7 @@ class Sweep(Displayed):
         caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
     """
 
-    def __init__(self, folder: Path, outcomes: Sequence[Outcome], significance: Significance = NO_RESULT) -> None:
+    def __init__(self, folder: Path, outcomes: Sequence[SweepOutcome], significance: Significance = NO_RESULT) -> None:
         self.significance = significance
         self._outcomes = outcomes
         self.folder = folder.absolute()
@@ -131,7 +131,7 @@ class Sweep(Displayed):
         return self.significance.sentence, *self.significance.caveats, HOW_RANKED, *self.caveats, self.results
 
 
-def _caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
+def _caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
     for failure, count in Counter(one.failure for one in outcomes if one.failure).items():
         yield f"{count} of {len(outcomes)} settings failed: {failure}"
     if idle := sum(not one.failure and not one.traded_to_the_end for one in outcomes):

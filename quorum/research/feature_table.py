@@ -9,7 +9,7 @@ from quorum.market.frame import Floats
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.series.define import Bar
-from quorum.series.graph import Input
+from quorum.series.graph import NodeInput
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in
@@ -30,7 +30,7 @@ class FeatureRows:
             self._file, self.inputs = code.file, self._playback.inputs
             if not self.inputs.rows:
                 raise TypeError("only a function marked with @columns has features")
-            self.names = tuple(name for name, each in self.inputs.arguments.items() if type(each) is Input)
+            self.names = tuple(name for name, each in self.inputs.arguments.items() if type(each) is NodeInput)
 
     def table(self, archive: Archive) -> Floats:
         """Return a row for each bar on which all features have a value. Raises QuorumError."""

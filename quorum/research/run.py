@@ -21,7 +21,7 @@ from quorum.ledger.money import add, multiply
 from quorum.market.frame import Ints
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.measures.trading_days import TradingDays
-from quorum.reports.pages.attribution import Part, attribute
+from quorum.reports.pages.attribution import ProfitGroup, attribute
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (
@@ -36,7 +36,7 @@ from quorum.reports.pages.tables import (
     valued_trades,
 )
 from quorum.reports.pages.tear_sheet import remarks_of
-from quorum.reports.pages.voter_earnings import Row
+from quorum.reports.pages.voter_earnings import EarningsRow
 from quorum.research.benchmark import Benchmarked, Growth, instrument_named, of_file, of_frame, of_instrument
 from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
@@ -50,13 +50,13 @@ from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 from quorum.streams.workers.lake.source import open_source
 
-PARTS: Columns[tuple[str, Part]] = {
+PARTS: Columns[tuple[str, ProfitGroup]] = {
     "by": (TEXT, lambda x: x[0]),
     "name": (TEXT, lambda x: x[1].name),
     "trades": (COUNT, lambda x: x[1].trades),
     "pnl": (AMOUNT, lambda x: x[1].pnl),
 }
-VOTERS: Columns[Row] = {
+VOTERS: Columns[EarningsRow] = {
     "voter": (TEXT, lambda x: x.label),
     **attributes(share=AMOUNT, bill_usd=AMOUNT, net=AMOUNT),
     "low": (AMOUNT, lambda x: x.interval and x.interval[0]),

@@ -27,7 +27,7 @@ class Split(NamedTuple):
     test: Ints
 
 
-class Leg(NamedTuple):
+class TrackPart(NamedTuple):
     """One part of an out-of-sample track: its test rows, and the number of the split whose winner is traded on them."""
 
     split: int
@@ -56,13 +56,13 @@ def combinatorial_splits(rows: int, folds: int, test_folds: int, *, purge: int =
     return [_purged(rows, tests, purge, embargo) for tests in combinations(_folds(rows, folds, test_folds), test_folds)]
 
 
-def combinatorial_paths(rows: int, folds: int, test_folds: int) -> list[list[Leg]]:
+def combinatorial_paths(rows: int, folds: int, test_folds: int) -> list[list[TrackPart]]:
     """Assemble the test folds of `combinatorial_splits` into out-of-sample tracks that each cover every row once."""
     parts = _folds(rows, folds, test_folds)
-    legs: list[list[Leg]] = [[] for _ in parts]
+    legs: list[list[TrackPart]] = [[] for _ in parts]
     for split, tests in enumerate(combinations(range(folds), test_folds)):
         for fold in tests:
-            legs[fold].append(Leg(split, parts[fold]))
+            legs[fold].append(TrackPart(split, parts[fold]))
     return [list(path) for path in zip(*legs, strict=True)]
 
 

@@ -16,7 +16,7 @@ from quorum.series.streaming import Indicators
 _OWN_BARS_ONLY = "an indicator may read only the candles of one instrument and timeframe"
 
 
-class Columns:
+class ColumnComputer:
     """Computes indicators over one instrument's bars, as table columns.
 
     Each call continues where the last one ended.
@@ -48,7 +48,7 @@ def column_of(series: Series, bars: Floats, bar_s: int) -> Floats:
 
     Each row of `bars` has the open, high, low, close, volume and opening time in seconds.
     """
-    columns = Columns(bar_s, {"indicator": series})
+    columns = ColumnComputer(bar_s, {"indicator": series})
     if columns.indicators.graph.reads("member"):  # it would compare the instrument with itself
         raise ValueError(_OWN_BARS_ONLY)
     return columns(bars)["indicator"]

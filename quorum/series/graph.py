@@ -22,7 +22,7 @@ OWN, ALL = -1, -2
 MAX_NODES = 500
 
 
-class Input(NamedTuple):
+class NodeInput(NamedTuple):
     """A reference from one indicator in the computation graph to the current value of another."""
 
     node: int
@@ -61,9 +61,9 @@ class Node(NamedTuple):
         return (0, self.timeframe) if self.kind == "member" and self.timeframe else (self.timeframe,)
 
     @property
-    def inputs(self) -> list[Input]:
+    def inputs(self) -> list[NodeInput]:
         """The arguments of this indicator that are other nodes of the graph, and not constants."""
-        return [each for each in self.arguments if type(each) is Input]
+        return [each for each in self.arguments if type(each) is NodeInput]
 
     @property
     def is_users(self) -> bool:
@@ -105,9 +105,9 @@ class Graph:
         return any(node.kind in kinds for node in self.nodes)
 
     @property
-    def dividends(self) -> Input | None:
+    def dividends(self) -> NodeInput | None:
         """The node that tracks reinvested dividends for `adjusted_close`; None if the strategy does not use it."""
-        return next((Input(n) for n, node in enumerate(self.nodes) if node.function is reinvested.function), None)
+        return next((NodeInput(n) for n, node in enumerate(self.nodes) if node.function is reinvested.function), None)
 
     def timeframe(self, every_s: int) -> int:
         """Return the index of the bar length `every_s` in `timeframes`, adding it if it is new.
@@ -121,7 +121,7 @@ class Graph:
             self.timeframes.append(every_s)
         return self.timeframes.index(every_s or bar_s)
 
-    def add(self, node: Node, identity: object = None) -> Input:
+    def add(self, node: Node, identity: object = None) -> NodeInput:
         """Add an indicator to the graph, unless an identical computation is already there."""
         if identity is None:
             arguments = [self._identity(each) for each in node.arguments]
@@ -135,15 +135,15 @@ class Graph:
             self.nodes.append(node)
         elif self.nodes[self.keys.index(key)].function is not node.function:
             raise ValueError(f"two indicators are called {node.name}; define each with `def` and a name of its own")
-        return Input(self.keys.index(key))
+        return NodeInput(self.keys.index(key))
 
-    def _identity(self, argument: Input | Constants | float) -> object:
-        if not isinstance(argument, Input):
+    def _identity(self, argument: NodeInput | Constants | float) -> object:
+        if not isinstance(argument, NodeInput):
             return argument
         k = argument.instrument
         return self.keys[argument.node], self.instruments[k] if k >= 0 else k
 
-    def argument(self, name: str, value: object, timeframe: int) -> Input | Constants | float:
+    def argument(self, name: str, value: object, timeframe: int) -> NodeInput | Constants | float:
         """Add an argument's indicators to the graph, and return a reference to them. A constant is unchanged."""
         if isinstance(value, Series):
             return self._input(name, value, timeframe)
@@ -155,18 +155,18 @@ class Graph:
             raise TypeError(f"`{name}` must be a finite number or an indicator, not this {type(value).__name__}")
         return value
 
-    def number(self, name: str, value: object, timeframe: int) -> Input:
+    def number(self, name: str, value: object, timeframe: int) -> NodeInput:
         """Add a series to the graph. Raises TypeError unless it has a single number per bar."""
         found = self.argument(name, value, timeframe)
-        if not isinstance(found, Input) or not self.is_number(found):
+        if not isinstance(found, NodeInput) or not self.is_number(found):
             raise TypeError(f"`{name}` must be a series of single numbers, such as `close` or `macd().line`")
         return found
 
     def is_number(self, argument: object) -> bool:
         """Return whether an argument is a series of single numbers."""
-        return isinstance(argument, Input) and argument.instrument != ALL and self.nodes[argument.node].is_number
+        return isinstance(argument, NodeInput) and argument.instrument != ALL and self.nodes[argument.node].is_number
 
-    def _input(self, name: str, series: Series, timeframe: int) -> Input:  # noqa: C901, PLR0912 - one case per kind
+    def _input(self, name: str, series: Series, timeframe: int) -> NodeInput:  # noqa: C901, PLR0912 - one case per kind
         if isinstance(series.definition, Definition):
             return self._defined(series.definition, series.arguments, timeframe)
         inner, detail = series.arguments[0], series.arguments[-1]
@@ -202,12 +202,12 @@ class Graph:
                 self.shares[found.node] = {key: self._input(key, each, timeframe).node for key, each in shares.items()}
         return found
 
-    def _published(self, name: str, default: float | None, timeframe: int) -> Input:
+    def _published(self, name: str, default: float | None, timeframe: int) -> NodeInput:
         if self.series.setdefault(name, default) != default:
             raise ValueError(f"the series {name} has two defaults; use the same one everywhere")
         return self.add(Node("published", name, timeframe, (default,)))
 
-    def _defined(self, definition: Definition, values: tuple[Any, ...], timeframe: int) -> Input:
+    def _defined(self, definition: Definition, values: tuple[Any, ...], timeframe: int) -> NodeInput:
         if definition.role == "formula":
             built = definition.function(*values)
             if not isinstance(built, Series):
@@ -219,22 +219,22 @@ class Graph:
         initial = _record(last) if is_record(last) else float(last)
         return self.add(Node("indicator", definition.name, timeframe, arguments, initial, definition.function))
 
-    def _field(self, record: Input, field: str) -> Input:
+    def _field(self, record: NodeInput, field: str) -> NodeInput:
         node = self.nodes[record.node]
         fields = getattr(node.initial, "_fields", ())
         if field not in fields:
             raise TypeError(f"{node.name.lstrip('_')} has no `{field}`; its fields are: {', '.join(fields) or 'none'}")
         return self.add(Node("field", f"{node.name}.{field}", node.timeframe, (record, fields.index(field))))
 
-    def _of_members(self, found: Input) -> Input:
+    def _of_members(self, found: NodeInput) -> NodeInput:
         """Return a series for all instruments, without a value for those that are no members."""
-        own = Input(self._for(found, ALL).node)
+        own = NodeInput(self._for(found, ALL).node)
         return self._for(self.add(Node("member", "member", self.nodes[own.node].timeframe, (own,))), ALL)
 
-    def _for(self, found: Input, instrument: int) -> Input:
+    def _for(self, found: NodeInput, instrument: int) -> NodeInput:
         if found.instrument != OWN:
             raise TypeError("a series chooses its instruments once; remove one `of` or `across`")
-        return Input(found.node, instrument)
+        return NodeInput(found.node, instrument)
 
 
 def place_of(name: str, instruments: Sequence[str]) -> int:

@@ -9,7 +9,7 @@ from operator import itemgetter
 from typing import Any
 
 from quorum.series.define import Bar, Constants
-from quorum.series.graph import ALL, Graph, Input, Node
+from quorum.series.graph import ALL, Graph, Node, NodeInput
 
 Bars = list[tuple[int, int, Bar]]
 """Bars that close together, each after its timeframe and its instrument's index."""
@@ -61,7 +61,7 @@ class Indicators:
 
     def saved(self, k: int) -> dict[str, bytes]:
         """Return the indicator state of instrument number `k` for a snapshot, as packed floats by each node's key."""
-        values = (self.values[self.slot(Input(n), k)] for n in range(len(self.nodes)))
+        values = (self.values[self.slot(NodeInput(n), k)] for n in range(len(self.nodes)))
         numbers = (array("d", each if isinstance(each, tuple | list) else [each]).tobytes() for each in values)
         return dict(zip(self.graph.keys, numbers, strict=True))
 
@@ -72,31 +72,31 @@ class Indicators:
         """
         for n, (key, node) in enumerate(zip(self.graph.keys, self.nodes, strict=True)):
             if key in saved:
-                slot, numbers = self.slot(Input(n), k), array("d", saved[key])
+                slot, numbers = self.slot(NodeInput(n), k), array("d", saved[key])
                 if len(numbers) != (1 if node.is_number else len(node.initial)):
                     raise ValueError(f"the saved value of {node.name} has another size")
                 self.values[slot] = filled(node, numbers[0] if node.is_number else numbers)
                 self.is_ready[slot] = False
 
-    def slot(self, series: Input, k: int) -> int:
+    def slot(self, series: NodeInput, k: int) -> int:
         """Return the index in the list `values` that holds an indicator's value for instrument number `k`.
 
         `k` is ignored if the series is tied to one instrument, as by `Series.of`.
         """
         return series.node * len(self._order) + (series.instrument if series.instrument >= 0 else k)
 
-    def slots(self, series: Input) -> list[int]:
+    def slots(self, series: NodeInput) -> list[int]:
         """Return the index in `values` of a series, for each instrument."""
         first, count = self.slot(series, 0), len(self._order)
         return [first] * count if series.instrument >= 0 else [*range(first, first + count)]
 
     def are_ready(self, arguments: Iterable[object], k: int) -> bool:
         """Return whether all indicators among `arguments` have warmed up for instrument number `k`."""
-        return all(has_value(self.values[self.slot(each, k)]) for each in arguments if type(each) is Input)
+        return all(has_value(self.values[self.slot(each, k)]) for each in arguments if type(each) is NodeInput)
 
     def ready_among(self, arguments: Iterable[object], indexes: list[int]) -> list[int]:
         """Return those of some instruments for which all indicators among the arguments have warmed up."""
-        for slots in (self.slots(each) for each in arguments if type(each) is Input):
+        for slots in (self.slots(each) for each in arguments if type(each) is NodeInput):
             indexes = [k for k in indexes if has_value(self.values[slots[k]])]
         return indexes
 
@@ -110,7 +110,7 @@ class Indicators:
 
         That is a slice for a series across all instruments, and otherwise an index. A constant is first appended.
         """
-        if type(argument) is not Input:
+        if type(argument) is not NodeInput:
             return self.constant(argument)
         if argument.instrument == ALL:
             return slice(self.slot(argument, 0), self.slot(argument, len(self._order)))

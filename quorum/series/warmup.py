@@ -11,7 +11,7 @@ from quorum.market.bars import Candle
 from quorum.market.frame import Ints
 from quorum.market.periods import start_of
 from quorum.series.dates import BarMaker
-from quorum.series.graph import Input
+from quorum.series.graph import NodeInput
 from quorum.series.streaming import Indicators, has_value
 
 SETTLED = 4
@@ -20,7 +20,9 @@ MAX_TRIAL_VALUES, LEAST_TRIAL_BARS = 200_000, 300
 """An estimate ends after this many values and bars, because an indicator may never get a value."""
 
 
-def bars_until_warm(indicators: Indicators, read: Sequence[Input], closes: Sequence[float], now_s: int) -> list[int]:
+def bars_until_warm(
+    indicators: Indicators, read: Sequence[NodeInput], closes: Sequence[float], now_s: int
+) -> list[int]:
     """Return, for each instrument, how many more bars must close before all the indicators in `read` have a value.
 
     The result is exact for indicators that count bars, and a guess for those that wait for a pattern. It is 0 only if
@@ -38,7 +40,7 @@ def bars_until_warm(indicators: Indicators, read: Sequence[Input], closes: Seque
     return list(np.maximum(_latest(read, ready_at) // bar_s - now_s // bar_s, 0).tolist())
 
 
-def _latest(inputs: Iterable[Input], table: Ints) -> Ints:
+def _latest(inputs: Iterable[NodeInput], table: Ints) -> Ints:
     """Return the largest entry among some inputs, by instrument. `table` is int64[nodes, instruments]."""
     latest = np.zeros(table.shape[1], np.int64)
     for each in inputs:
@@ -51,7 +53,7 @@ def _steps_until_value(indicators: Indicators, closes: Sequence[float], now_s: i
     graph, count = indicators.graph, len(closes)
     trial, size = Indicators(graph), len(graph.nodes) * count
     trial.values[:size] = [x.copy() if type(x) is list else x for x in indicators.values[:size]]
-    given = [Input(n) for n, node in enumerate(graph.nodes) if node.kind in ("tone", "published")]
+    given = [NodeInput(n) for n, node in enumerate(graph.nodes) if node.kind in ("tone", "published")]
     makers = [(t, k, s, BarMaker(None, s)) for t, s in enumerate(graph.timeframes) for k in range(count)]
     steps, cold = np.zeros(size, np.int64), list(range(size))
     with suppress(Exception):  # a user's indicator may fail on invented prices

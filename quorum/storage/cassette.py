@@ -48,7 +48,7 @@ class _Line(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     mark: msgspec.Raw = msgspec.Raw()
 
 
-class Entry(NamedTuple):
+class CassetteLine(NamedTuple):
     """One line of a cassette, which is an event or a `RunMark`, with its position and its recording session."""
 
     place: str
@@ -78,7 +78,7 @@ def read_cassette(root: Path) -> Iterator[tuple[str, Event]]:
             yield entry.place, entry.what
 
 
-def read_entries(root: Path) -> Iterator[Entry]:
+def read_entries(root: Path) -> Iterator[CassetteLine]:
     """Yield all entries of a cassette, or none if the folder does not exist yet."""
     check_plain(root)
     for path in sorted(root.glob(f"*{SUFFIX}")):
@@ -86,7 +86,7 @@ def read_entries(root: Path) -> Iterator[Entry]:
             yield from _entries(path, file)
 
 
-def _entries(path: Path, file: BinaryIO) -> Iterator[Entry]:
+def _entries(path: Path, file: BinaryIO) -> Iterator[CassetteLine]:
     before, run = "", ""
     for number, line in enumerate(lines(file, path), start=1):
         place = f"{path}, line {number}"
@@ -98,7 +98,7 @@ def _entries(path: Path, file: BinaryIO) -> Iterator[Entry]:
             raise ArchiveError(f"{place}: invalid entry: {error}; restore the file from a backup") from None
         if isinstance(what, RunMark):
             run = what.run
-        yield Entry(place, run, what)
+        yield CassetteLine(place, run, what)
 
 
 def _is_cut(line: bytes) -> bool:

@@ -205,7 +205,7 @@ class Known:
 
         `query` asks for candles, news, fundamentals, documents or the account. Raises ToolError.
         """
-        if isinstance(query, tools.Account):
+        if isinstance(query, tools.AccountTool):
             return [row for each in by_symbol(request).values() or [request] for row in _account(each)]
         now = request.observed_at
         until = min(now, ((query.until - date(1970, 1, 1)).days + 1) * NS_PER_DAY) if query.until else now
@@ -213,7 +213,7 @@ class Known:
             self._update(self, request)
             k = self._index(query.instrument or request.instrument, now)
             match query:
-                case tools.Candles():
+                case tools.CandlesTool():
                     return self._candles(query, k, now, max(until, 0))
                 case tools.News():
                     return self._news(query, self._ids[k], now, until)
@@ -235,7 +235,7 @@ class Known:
         known = sorted(each for k, each in enumerate(self._ids) if exists(k))
         raise ToolError(f"`instrument` must be one of those with closed candles: {', '.join(known) or 'none yet'}")
 
-    def _candles(self, query: tools.Candles, k: int, now: int, until: int) -> list[Json]:
+    def _candles(self, query: tools.CandlesTool, k: int, now: int, until: int) -> list[Json]:
         bar_s, (times, kept) = self._book.features.bar_s, self._table(k)
         try:
             every_s = seconds_of(query.timeframe) if query.timeframe else bar_s

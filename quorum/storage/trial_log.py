@@ -30,7 +30,7 @@ _UNUSABLE = (OSError, RuntimeError)
 log = logging.getLogger(__name__)
 
 
-class Trial(msgspec.Struct, frozen=True):
+class LoggedTrial(msgspec.Struct, frozen=True):
     """One backtest in the log of trials: its book, markets and period, and a fingerprint of its result."""
 
     book: str
@@ -41,17 +41,17 @@ class Trial(msgspec.Struct, frozen=True):
     """Equal for runs that traded alike."""
 
 
-def trial_of(book: Book, start_ns: int, end_ns: int, fills: int, end_equity: float) -> Trial | None:
+def trial_of(book: Book, start_ns: int, end_ns: int, fills: int, end_equity: float) -> LoggedTrial | None:
     """Return a backtest's entry for the log of trials, or None if it never traded and so had no chance to be lucky."""
     if not fills:
         return None
     markets = tuple(sorted({_market(instrument.id) for instrument in book.instruments}))
     profit = end_equity - float(book.cash)
     # With more digits, a screened result and its proof would count as two.
-    return Trial(book.name, markets, start_ns, end_ns, f"{fills} fills, profit {profit:.7g}")
+    return LoggedTrial(book.name, markets, start_ns, end_ns, f"{fills} fills, profit {profit:.7g}")
 
 
-def record_trials(trials: Iterable[Trial | None]) -> None:
+def record_trials(trials: Iterable[LoggedTrial | None]) -> None:
     """Add trials to the log, or warn if it cannot be written. Any number of processes may do so at once."""
     rows = [(market, t.start_ns, t.end_ns, t.result, t.book) for t in trials if t for market in t.markets]
     if not rows:
@@ -63,7 +63,7 @@ def record_trials(trials: Iterable[Trial | None]) -> None:
         _warn("write", error)
 
 
-def count_trials(trials: Iterable[Trial | None]) -> int:
+def count_trials(trials: Iterable[LoggedTrial | None]) -> int:
     """Return how many distinct backtests have been tried on the same data, for the test of luck.
 
     These trials count, and all logged ones that share an instrument and some time with them. If they cover several

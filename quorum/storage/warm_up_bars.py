@@ -12,7 +12,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven
-from quorum.storage.warm_up_events import History, LiveHistory, bar_tables
+from quorum.storage.warm_up_events import LiveHistory, WarmUpBuilder, bar_tables
 
 CLOSED_NS = 4 * NS_PER_DAY
 """Longest time for which a market that is not always open may be closed."""
@@ -22,7 +22,7 @@ SHORT_GAP = 5
 
 
 def histories(
-    archive: Place, book: Book, now: int, operator: str, kind: type[History | LiveHistory] = History
+    archive: Place, book: Book, now: int, operator: str, kind: type[WarmUpBuilder | LiveHistory] = WarmUpBuilder
 ) -> list[HistoryGiven]:
     """Read the bars before `now` that warm up a live book's indicators, and return one event per instrument with bars.
 

@@ -8,7 +8,7 @@ from hashlib import sha256
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import Chart, readings_in
+from quorum.agents.consensus.chart import PromptCharts, readings_in
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.settings import started
@@ -23,7 +23,7 @@ from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
 from quorum.series import bars as b
 from quorum.series.warmup import SETTLED
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import Load, load_file
 from quorum.strategies.host.warm_up import in_latest_shares, learned
 from quorum.strategies.isolation import run_isolated
@@ -35,13 +35,13 @@ TOOL_PERIOD = 200
 """Longest average that a voter with tools is expected to ask for."""
 
 
-class History:
+class WarmUpBuilder:
     """Works out how much past data a live book needs to warm up, and builds the events that deliver it."""
 
     def __init__(self, book: Book, load: Load = load_file) -> None:
         """Run the book's files with `load`. The default is only for a book that the user has named."""
         desk = started(book)
-        self._book, self._chart, strategy = book, desk.derived(Chart), Host(desk, load).strategy
+        self._book, self._chart, strategy = book, desk.derived(PromptCharts), CodeHost(desk, load).strategy
         self._inputs = inputs = strategy.inputs if strategy else None
         self.needed = bars_needed(book)
         """Number of bars before the rule can decide."""
@@ -112,7 +112,7 @@ class History:
 
 
 class LiveHistory:
-    """A `History` for a process that may hold a venue's keys. The book's own files run in a child process."""
+    """A `WarmUpBuilder` for a process that may hold a venue's keys. The book's own files run in a child process."""
 
     def __init__(self, book: Book) -> None:
         """The book may come from a topic, so this raises UntrustedError unless its files may run on this machine."""
@@ -129,13 +129,13 @@ class LiveHistory:
         operator: str,
         actions: Sequence[CorporateActionTaken] = (),
     ) -> list[HistoryGiven]:
-        """Build the events that give the book its warm-up bars; see `History.events`."""
+        """Build the events that give the book its warm-up bars; see `WarmUpBuilder.events`."""
         arguments = self._book, found, list(frames()), now, operator, actions
         return run_isolated([self._book], list[HistoryGiven], _events_of, *arguments)
 
 
 def _numbers_of_bars(book: Book) -> tuple[int, int]:
-    history = History(book, live())
+    history = WarmUpBuilder(book, live())
     return history.needed, history.wanted
 
 
@@ -147,7 +147,7 @@ def _events_of(
     operator: str,
     actions: Sequence[CorporateActionTaken],
 ) -> list[HistoryGiven]:
-    return History(book, live()).events(found, lambda: frames, now, operator, actions)
+    return WarmUpBuilder(book, live()).events(found, lambda: frames, now, operator, actions)
 
 
 def less_dividends(bars: Floats, actions: Sequence[CorporateActionTaken], interval_ns: int) -> Floats:
@@ -166,7 +166,7 @@ def less_dividends(bars: Floats, actions: Sequence[CorporateActionTaken], interv
 
 
 def end_of(history: HistoryGiven) -> int:
-    """Return when the last bar of an event from `History.events` closed, in ns."""
+    """Return when the last bar of an event from `WarmUpBuilder.events` closed, in ns."""
     number = history.id.removeprefix(f"{history.key}/history/{history.instrument}/").partition("/")[0]
     return (int(number) + 1) * history.interval_ns
 

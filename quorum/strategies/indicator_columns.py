@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from quorum import indicators as ta
-from quorum.series.columns import Columns
+from quorum.series.columns import ColumnComputer
 from quorum.series.define import Series
 
 STORED = {
@@ -31,7 +31,7 @@ STORED = {
 """The indicators that a lake stores beside its bars."""
 
 
-class IndicatorColumns(Columns):
+class IndicatorColumns(ColumnComputer):
     """Computes indicators as table columns; by default the standard set that the lake stores beside its bars."""
 
     def __init__(self, bar_s: int, series: Mapping[str, Series] = STORED) -> None:

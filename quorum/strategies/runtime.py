@@ -13,7 +13,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import MAX_BLOB_BYTES
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import Load, is_function, load_file
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.library import built_in_name
@@ -68,7 +68,7 @@ def check_code(book: Book) -> None:
     """
     desk = started(book)
     if not model_of(book):
-        Host(desk)
+        CodeHost(desk)
 
 
 def check_live_code(book: Book) -> None:
@@ -88,7 +88,7 @@ def check_live_code(book: Book) -> None:
 
 
 def _check_warm_up(book: Book) -> None:
-    if strategy := Host(started(book)).strategy:
+    if strategy := CodeHost(started(book)).strategy:
         inputs = strategy.inputs
         bars = len(inputs.graph.timeframes) + max([each.most or 0 for each in inputs.histories], default=0)
         size = len(pack(strategy.saved().inputs)) + BAR_BYTES * bars * len(book.instruments)

@@ -11,14 +11,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import InstrumentState, Placed
+from quorum.agents.executor.state import Placed, TradedInstrument
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event, derived_event
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.streams.workers.executor.account_checks import Finding
+from quorum.streams.workers.executor.account_checks import AccountFinding
 from quorum.streams.workers.executor.driver import Driver
 
 PATIENCE_S = 40
@@ -52,7 +52,7 @@ class Checklist:
     """Tests a venue by trading one instrument in the smallest size. The constructor raises VenueError if it cannot."""
 
     def __init__(
-        self, account: Account, venue: Venue, clock: Callable[[], int], sleep: Callable[[float], object]
+        self, account: AccountSettings, venue: Venue, clock: Callable[[], int], sleep: Callable[[float], object]
     ) -> None:
         (instrument,) = venue.instruments
         self._venue, self._clock, self._sleep, self._key = venue, clock, sleep, instrument.id
@@ -72,7 +72,7 @@ class Checklist:
     def append(self, events: Sequence[Event]) -> None:
         self._events += events
 
-    def run(self) -> Iterator[Finding]:
+    def run(self) -> Iterator[AccountFinding]:
         """Yield the result of each step, up to the first that fails. Whatever happens, try to leave nothing open."""
         market, (instrument,) = self._inst.market, self._venue.instruments
         steps: tuple[tuple[str, Callable[[], str | None], bool], ...] = (
@@ -92,9 +92,9 @@ class Checklist:
                 try:
                     unseen = step() if applies else "does not apply to this market"
                 except VenueError as error:
-                    yield Finding(name, "failed", str(error))
+                    yield AccountFinding(name, "failed", str(error))
                     return
-                yield Finding(name, "warning" if unseen else "ok", unseen or "")
+                yield AccountFinding(name, "warning" if unseen else "ok", unseen or "")
         finally:
             self._flatten(is_strict=False)
 
@@ -188,7 +188,7 @@ class Checklist:
         raise VenueError(f"no {what} within {PATIENCE_S} s. {self._driver.failure}".strip())
 
     @property
-    def _inst(self) -> InstrumentState:
+    def _inst(self) -> TradedInstrument:
         return self._driver.state.instruments[self._key]
 
     def _stops(self) -> list[Placed]:

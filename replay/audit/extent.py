@@ -16,7 +16,7 @@ from quorum.agents.running import RunningBook
 from quorum.connectors.files.size_limits import file_lines
 from quorum.display.formats import moment
 from quorum.replay.audit.live import is_report, read_journal, spans_of
-from quorum.replay.audit.log import Head
+from quorum.replay.audit.log import EventHead
 from quorum.replay.code_version import this_software
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.errors import QuorumError
@@ -84,7 +84,7 @@ def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_e
 
 def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
     """Return the last entry of which a topic has events of the agents, and their number."""
-    last, count, read = Point(), 0, msgspec.json.Decoder(Head).decode
+    last, count, read = Point(), 0, msgspec.json.Decoder(EventHead).decode
     for line in file_lines(run.root / LOG / f"{topic}.jsonl"):
         head = read(line)
         if head.seq >= last.seq and head.type != SoftwareChanged.__name__ and not is_report(line):

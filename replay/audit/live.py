@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
 from quorum.connectors.files.size_limits import file_lines
-from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head, difference
+from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventHead, difference
 from quorum.replay.audit.targets import AllowedCode, CheckingFollower
 from quorum.replay.audit.verdicts import trusted_searches
 from quorum.replay.code_version import Software, this_software
@@ -44,7 +44,7 @@ OnEntry = Callable[[int], None]
 """Receives the number of each journal record, to show the progress."""
 
 
-class Span(NamedTuple):
+class VersionSpan(NamedTuple):
     """A range of a live book's inputs (journal records) that one version of Quorum processed."""
 
     first: int
@@ -65,16 +65,16 @@ class _IncompleteLog(CheckedLog):
     def __init__(self, root: Path, opened: ExitStack, times: Sequence[int]) -> None:
         """`times` are those of the journal's entries."""
         super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
-        self._times, self._missing = times, list[tuple[str, Head]]()
+        self._times, self._missing = times, list[tuple[str, EventHead]]()
         self._foreign = [span for span in spans_of(RunDir(root.parent)) if span.software not in (None, this_software())]
-        self.unmatched: dict[tuple[str, Head], bytes] = {}
+        self.unmatched: dict[tuple[str, EventHead], bytes] = {}
         for topic in DERIVED_TOPICS:
             self.set_aside(topic, partial(self._take, topic))
         seqs = [head.seq for _, head in self.unmatched if not self._has_entry(head)]
         self.lost = range(min(seqs), max(seqs) + 1) if seqs else range(0)
         """Numbers that other entries had before. Some of these had the same time, too."""
 
-    def _has_entry(self, head: Head) -> bool:
+    def _has_entry(self, head: EventHead) -> bool:
         return head.observed_at in self._times[head.seq - 1 : head.seq]
 
     def _is_foreign(self, seq: int) -> bool:
@@ -83,7 +83,7 @@ class _IncompleteLog(CheckedLog):
     def _take(self, topic: str, line: bytes) -> bool:
         """Keep a line to be matched, and return whether it was kept. Another release's are compared in order."""
         try:
-            head = msgspec.json.decode(line, type=Head)
+            head = msgspec.json.decode(line, type=EventHead)
         except UNREADABLE:
             return False
         is_other = self._has_entry(head) and (head.type == SoftwareChanged.__name__ or self._is_foreign(head.seq))
@@ -91,7 +91,7 @@ class _IncompleteLog(CheckedLog):
 
     def derived(self, event: Event) -> None:
         """Match an event with its line, or count it as missing. Raises DivergedError if the two differ."""
-        topic, _ = key = FILE_OF[type(event)], Head(type(event).__name__, event.id, event.seq, event.observed_at)
+        topic, _ = key = FILE_OF[type(event)], EventHead(type(event).__name__, event.id, event.seq, event.observed_at)
         if self._is_foreign(event.seq):
             super().derived(event)
         elif self.unmatched.get(key) == encode(event) + b"\n":
@@ -252,18 +252,18 @@ def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
     return fresh.snapshot()
 
 
-def spans_of(run: RunDir) -> Iterator[Span]:
+def spans_of(run: RunDir) -> Iterator[VersionSpan]:
     """Yield the spans of the journal, one per release of the software."""
     events = sorted(run.events("books", SoftwareChanged), key=lambda change: change.seq)
     changes = [change for change in events if not change.part]
     if not changes or changes[0].seq:
-        yield Span(1, changes[0].seq if changes else None, None, b"")
+        yield VersionSpan(1, changes[0].seq if changes else None, None, b"")
     for change, following in pairwise([*changes, None]):
         if change is not None:
             parts = {each.part: each.state for each in events if each.id.startswith(f"{change.id}/")}
             began = _unpacked(change.state + b"".join(parts[part] for part in sorted(parts))) if change.state else b""
             software = Software(change.version, change.code_sha256)
-            yield Span(change.seq + 1, following.seq if following else None, software, began)
+            yield VersionSpan(change.seq + 1, following.seq if following else None, software, began)
 
 
 def _unpacked(state: bytes) -> bytes:
@@ -278,11 +278,11 @@ def _unpacked(state: bytes) -> bytes:
     return data
 
 
-def _entries(span: Span) -> str:
+def _entries(span: VersionSpan) -> str:
     return f"journal records {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
 
 
-def _repeat(running: RunningBook, journal: Path, span: Span, log: CheckedLog, on_entry: OnEntry) -> int:
+def _repeat(running: RunningBook, journal: Path, span: VersionSpan, log: CheckedLog, on_entry: OnEntry) -> int:
     """Feed a span to the agents, compare their events with the log, and return the `seq` of the last entry."""
     seq = span.first - 1
     try:
@@ -311,7 +311,7 @@ def is_report(line: bytes) -> bool:
     reproduce it.
     """
     try:
-        alert = msgspec.json.decode(line, type=Head)
+        alert = msgspec.json.decode(line, type=EventHead)
     except UNREADABLE:
         return False
     return alert.type == ProcessingFailed.__name__ or not alert.seq

@@ -50,7 +50,7 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     only another release can verify the newest entries."""
 
 
-class Head(msgspec.Struct, frozen=True):
+class EventHead(msgspec.Struct, frozen=True):
     """The fields of a recorded event that an audit reads without decoding the rest."""
 
     type: str = ""
@@ -156,7 +156,7 @@ class CheckedLog:
         last = 0
         for topic, file in self._files.items():
             while line := file.readline():
-                seq = msgspec.json.decode(line, type=Head).seq
+                seq = msgspec.json.decode(line, type=EventHead).seq
                 if last_seq is not None and seq > last_seq:
                     file.seek(-len(line), SEEK_CUR)
                     break

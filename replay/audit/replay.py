@@ -17,7 +17,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.agents.accounts.agent import next_mark_at
-from quorum.archive.reader.archive import Input, archived_inputs, open_archive
+from quorum.archive.reader.archive import InputFiles, archived_inputs, open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.files.parquet import read_parquet
 from quorum.market.frame import Frame
@@ -27,7 +27,7 @@ from quorum.replay.audit.verdicts import AuditGateway, trusted_searches
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.run import run_facts
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.voter_earnings import with_kept_earnings
@@ -43,8 +43,8 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replay_inputs import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
-from quorum.strategies.host.errors import AnswerError, own_traceback
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.errors import StrategyAnswerError, own_traceback
+from quorum.strategies.host.host import CodeHost
 
 ARCHIVED = frozenset(
     kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding", "actions", "series")
@@ -62,8 +62,8 @@ OF_ARCHIVE = ("archive", "duplicates_dropped", *IF_ANY)
 class RunFacts(msgspec.Struct, kw_only=True):
     """The fields of a run's summary that describe its inputs, which an audit cannot always recompute."""
 
-    coverage: dict[str, Coverage]
-    archive: list[Input]
+    coverage: dict[str, AnswerCoverage]
+    archive: list[InputFiles]
     duplicates_dropped: int
     unmodeled: dict[str, dict[str, list[int]]] = {}
     ended_series: dict[str, int] = {}
@@ -76,7 +76,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     unused: dict[str, list[str]] = {}
 
 
-class Stated(msgspec.Struct, kw_only=True):
+class StatedSummary(msgspec.Struct, kw_only=True):
     """The parts of a run's `summary.json` that an audit needs before it starts. If they are wrong, the audit fails."""
 
     interrupted: bool
@@ -84,7 +84,7 @@ class Stated(msgspec.Struct, kw_only=True):
     timing: dict[str, Any]
 
     @classmethod
-    def read(cls, run_dir: Path) -> Stated | None:
+    def read(cls, run_dir: Path) -> StatedSummary | None:
         """Read the summary of a run. Return None if it has none, as after a failure.
 
         Raises DivergedError if the run has figures but no summary, because the summary must have been removed.
@@ -176,7 +176,7 @@ class Repeated:
         self._runs_code = code.admit(book)
         span = (None, None) if replayed is None else (replayed.start_ns, replayed.end_ns)
         self._source = open_archive(archive, book, *span)
-        self._stated = Stated.read(run.root)
+        self._stated = StatedSummary.read(run.root)
         self._log = CheckedLog(run.root / "log", opened, FileLog.topics, may_end_early=self._stated is None)
         self._gateway = AuditGateway(run, book, replayed, archive)
         self._outside_targets = self._count(TargetsStated) if book.strategy.rule == "external" else 0
@@ -184,7 +184,7 @@ class Repeated:
         self._texts = opened.enter_context(closing(archived_inputs(self._source)))
         inputs = self._texts if self._stated is None else islice(self._texts, archived)
         data = Data(self._frames(), inputs, self._past(book, span[0]), run.root)
-        host = partial(Host, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
+        host = partial(CodeHost, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
         self._engine = Backtest(book, data, self._gateway, sink=self, host=host)
         self._prices = PriceSampler(book, report=(run.root / REPORT).is_file())
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
@@ -233,7 +233,7 @@ class Repeated:
             if not is_expected or self._stated is not None or self._log.holds_more():
                 raise
             ended_early = True  # by the same error that ended the run
-            failure = error if isinstance(error, AnswerError) or own_traceback(error) else None
+            failure = error if isinstance(error, StrategyAnswerError) or own_traceback(error) else None
         log_sha256, stated = self._log.close(self._engine.seq), self._stated
         made = self._check_figures(stated, log_sha256, archive_changed=archive_changed) if stated else ()
         return self._found(made, failure, ended_early=ended_early)
@@ -289,7 +289,7 @@ class Repeated:
     def _count(self, *kinds: type[Event]) -> int:
         return sum(self._counts.get(kind.__name__, 0) for kind in kinds)
 
-    def _check_figures(self, stated: Stated, log_sha256: str, *, archive_changed: bool) -> tuple[str, ...]:
+    def _check_figures(self, stated: StatedSummary, log_sha256: str, *, archive_changed: bool) -> tuple[str, ...]:
         """Rebuild the run's figures from what is proven, and from the few facts that only its summary contains."""
         ended, missed = ({}, {}) if self._runs_code else (stated.run.ended_series, stated.run.missed_series)
         if doubted := [] if self._runs_code else stated.run.doubted_columns:

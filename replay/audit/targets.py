@@ -18,7 +18,7 @@ from quorum.schemas.errors import BookError, DivergedError
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyWarned, TargetsStated
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.host.loading import load_file
 from quorum.strategies.library import built_in_name, library
 
@@ -122,7 +122,7 @@ class JournaledAnswers:
         raise NotImplementedError
 
 
-class CheckingFollower(Follower):
+class CheckingFollower(StrategyFollower):
     """Runs a live session's strategy again in an audit, to check its outputs against those in the log."""
 
     def __init__(self, name: str, book: Book | None, code: AllowedCode) -> None:

@@ -19,7 +19,7 @@ from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRetrieved
@@ -107,7 +107,7 @@ class AuditGateway(ReplayGateway):
         content = replace(verdict, model=request.model, prompt_sha256=request.prompt_sha256)
         return as_answer_to(content, request)
 
-    def covered(self, stated: Mapping[str, Coverage]) -> dict[str, Coverage]:
+    def covered(self, stated: Mapping[str, AnswerCoverage]) -> dict[str, AnswerCoverage]:
         """Return, by model, the counts of how its requests were answered. `stated` has those of the run's summary.
 
         For outside models, and for all models if a source of verdicts is missing, only `requests` is counted again. An
@@ -116,7 +116,7 @@ class AuditGateway(ReplayGateway):
         counted = self.coverage
         as_stated = {model for model in stated if self.missing or model in self._parameters}
         return {
-            model: replace(stated[model], requests=counted.get(model, Coverage()).requests)
+            model: replace(stated[model], requests=counted.get(model, AnswerCoverage()).requests)
             if model in as_stated
             else counted[model]
             for model in sorted(as_stated | counted.keys())

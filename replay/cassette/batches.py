@@ -44,7 +44,7 @@ Results = Mapping[str, Reply | CallError]
 log = getLogger("quorum.recording")
 
 
-class Batch(msgspec.Struct, kw_only=True):
+class QuestionBatch(msgspec.Struct, kw_only=True):
     """Questions to one model that are with its provider, or on their way there."""
 
     name: str
@@ -86,7 +86,7 @@ class Batches:
     def send(self, requests: Sequence[VerdictRequested], latencies_ms: Mapping[str, int]) -> bool:
         """Send each model one batch, as far as the budget allows. Return whether any was sent. Raises QuorumError."""
         batches = {
-            model: Batch(
+            model: QuestionBatch(
                 name=token_hex(12), model=model, parameters_sha256=self._clients[model].parameters, latency_ms=ms
             )
             for model, ms in latencies_ms.items()
@@ -111,7 +111,7 @@ class Batches:
             self._submit(batches[model], each)
         return bool(bodies)
 
-    def _submit(self, batch: Batch, bodies: Mapping[str, object]) -> None:
+    def _submit(self, batch: QuestionBatch, bodies: Mapping[str, object]) -> None:
         path, batch.sent_at = self._root / f"{batch.name}{SUFFIX}", time.time_ns()
         _write(path, batch)
         self._open[path] = batch
@@ -153,7 +153,7 @@ class Batches:
             stopping.wait(POLL_S)
         return None
 
-    def _results(self, batch: Batch) -> Results | None:
+    def _results(self, batch: QuestionBatch) -> Results | None:
         provider, sent_s = self._provider(batch), batch.sent_at / NS_PER_S
         if batch.id:
             return provider.results(batch.id)
@@ -188,7 +188,7 @@ class Batches:
         self._ledger.budget.apply(event, in_run=True)
         self._ledger.record_call(event)
 
-    def _provider(self, batch: Batch) -> HttpProvider:
+    def _provider(self, batch: QuestionBatch) -> HttpProvider:
         return cast("HttpProvider", self._clients[batch.model].provider)  # no other kind may have `batch`
 
 
@@ -197,17 +197,17 @@ def submitted(cassette: Path) -> int:
     return sum(len(batch.calls) for _, batch in _read(cassette))
 
 
-def _read(root: Path) -> Iterator[tuple[Path, Batch]]:
+def _read(root: Path) -> Iterator[tuple[Path, QuestionBatch]]:
     for path in sorted(root.glob(f"*{SUFFIX}")):
         try:
-            yield path, msgspec.json.decode(path.read_bytes(), type=Batch)
+            yield path, msgspec.json.decode(path.read_bytes(), type=QuestionBatch)
         except (OSError, *UNREADABLE):
             raise ArchiveError(
                 f"{path}: cannot be read; restore it, or delete it to pay for its questions again"
             ) from None
 
 
-def _write(path: Path, batch: Batch) -> None:
+def _write(path: Path, batch: QuestionBatch) -> None:
     with FileAccess(path, "written"), atomic_write(path) as part, part.open("wb") as file:
         file.write(msgspec.json.encode(batch))
         file.flush()

@@ -48,7 +48,7 @@ Ask = Callable[[VerdictRequested], bool]
 """Asks a model and keeps its answer or failure. Returns False if the recording was interrupted."""
 
 
-class Span(NamedTuple):
+class ArchiveSpan(NamedTuple):
     """The part of an archive to replay."""
 
     archive: Place
@@ -111,7 +111,7 @@ class Collector:
 
 def missing(
     book: Book,
-    span: Span,
+    span: ArchiveSpan,
     recorded: RecordedVerdicts,
     asked: Asked,
     on_progress: Callable[[Progress], None],
@@ -148,7 +148,7 @@ def missing(
 
 def record_span(
     book: Book,
-    span: Span,
+    span: ArchiveSpan,
     cassette: Path,
     recorded: RecordedVerdicts,
     on_progress: Callable[[Progress], None],
@@ -219,7 +219,7 @@ class Estimate(msgspec.Struct, frozen=True, kw_only=True):
 
 def estimate(
     book: Book,
-    span: Span,
+    span: ArchiveSpan,
     cassette: Path,
     on_progress: Callable[[Progress], None],
     opened: Archive | None = None,

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.voters import Answer, Failure, Voter
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, is_answer
-from quorum.reports.measures.answer_coverage import Coverage, lack_of
+from quorum.reports.measures.answer_coverage import AnswerCoverage, lack_of
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
@@ -43,7 +43,7 @@ class Asked:
         """Requests that were not sent, or that failed without a result to keep, by model, parameters and prompt."""
         self.calls: Counter[str] = Counter()
         self.cost_usd: dict[str, Decimal] = {}
-        self.coverage: dict[str, Coverage] = {}
+        self.coverage: dict[str, AnswerCoverage] = {}
         """How each model has answered all questions of the recorded span, including those asked earlier."""
         self.servers: set[tuple[str, str, str]] = set()
         """Model, parameters and server of the answers that `load_asked` has read."""
@@ -71,13 +71,13 @@ class ReplayGateway:
         self._asked = Asked(RecordedVerdicts()) if asked is None else asked
         is_asking = book.on_unrecorded not in ("fail", "hold")
         self._voters = {name: voter for name, voter in voters.items() if is_asking and name in book.models}
-        self._coverage: dict[str, Coverage] = defaultdict(Coverage)
+        self._coverage: dict[str, AnswerCoverage] = defaultdict(AnswerCoverage)
         self._parameters = parameters_of(book)
         self._last: dict[str, tuple[Answer, Verdict]] = {}
         """Each offline voter's last answer, and its verdict. One without texts gives the same answer for days."""
 
     @property
-    def coverage(self) -> dict[str, Coverage]:
+    def coverage(self) -> dict[str, AnswerCoverage]:
         """Counts by model, sorted by name, for `summary.json`."""
         for model, calls in self._asked.calls.items():
             count = self._coverage[model]

@@ -50,7 +50,7 @@ class FieldPair(msgspec.Struct, frozen=True):
     b: str
 
 
-class Difference(msgspec.Struct, frozen=True):
+class EventPair(msgspec.Struct, frozen=True):
     """An event and its counterpart. If only one run has the event, the other side is null and `fields` is empty."""
 
     at: int
@@ -73,13 +73,13 @@ class Pair(NamedTuple):
     b: Event | None
     sides: tuple[_Side, _Side]
 
-    def described(self) -> Difference:
+    def described(self) -> EventPair:
         """Return this pair for display: a sentence that describes the event, and the fields that differ."""
         event, a, b, sides = self
         unequal = _differing_fields(a, b, sides) if a and b else ()
         fields = [FieldPair(path, *map(shown, map(msgspec.to_builtins, values))) for path, *values in unequal]
         at = min(event.observed_at, (b or event).observed_at)
-        return Difference(at, type(event).__name__, describe(event), a, b, fields)
+        return EventPair(at, type(event).__name__, describe(event), a, b, fields)
 
 
 class Aligned(NamedTuple):
@@ -192,7 +192,7 @@ def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
             yield from _unequal(f"{path}.{name}" if path else str(name), x, y)
 
 
-def consequences(differences: Sequence[Pair]) -> Iterator[Difference]:
+def consequences(differences: Sequence[Pair]) -> Iterator[EventPair]:
     """Yield the differences between two runs that their first difference caused, by following the events' causal links.
 
     Effects by way of the book's state, such as a smaller order after a loss, have no such chain and are left out.

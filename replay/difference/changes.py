@@ -64,7 +64,7 @@ _KINDS: dict[type, Kind] = {
 }
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True):
+class WhatIfChange(msgspec.Struct, frozen=True, kw_only=True):
     """The changes with which a backtest is to be repeated (a what-if). Anything left out keeps its original value."""
 
     settings: dict[str, Scalar | None] = {}
@@ -222,7 +222,7 @@ def _said_about(name: str, docstring: str, *, or_summary: bool) -> str:
     return next((each for each in sentences if f"`{name}`" in each), sentences[0] if or_summary else "")
 
 
-def changed_book(book: Book, change: Change, rule_file: Code | None = None, named: Collection[Code] = ()) -> Book:
+def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None, named: Collection[Code] = ()) -> Book:
     """Return a run's book with a change. `rule_file` is a rule that the user named on the command line.
 
     The result is safe to replay, wherever the run came from: it asks no outside model, and its rules are trusted or

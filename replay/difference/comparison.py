@@ -13,8 +13,8 @@ import msgspec
 
 from quorum.connectors.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF
-from quorum.replay.difference.align import Difference, align, consequences
-from quorum.reports.pages.compare import Compared, Finished, compare
+from quorum.replay.difference.align import EventPair, align, consequences
+from quorum.reports.pages.compare import ComparedRuns, Finished, compare
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
@@ -47,25 +47,25 @@ _DECIDED = frozenset(
 )
 
 
-class Comparison(Compared, frozen=True, kw_only=True):
+class RunComparison(ComparedRuns, frozen=True, kw_only=True):
     """A comparison of two runs: their settings, their metrics, and the corresponding events that differ."""
 
-    first: Difference | None
+    first: EventPair | None
     """The first event that differs; null if none does."""
-    consequences: list[Difference]
+    consequences: list[EventPair]
     """The first 50 differences that descend from `first`."""
-    decisions: list[Difference]
+    decisions: list[EventPair]
     """Proposals, rulings, breakers, orders and fills that differ, by time: all of them, or one page."""
     differing_decisions: int
     differing_events: int
     equal_events: int
 
-    def page(self, offset: int = 0, limit: int = PAGE) -> Comparison:
+    def page(self, offset: int = 0, limit: int = PAGE) -> RunComparison:
         """Return a copy that lists at most `limit` of the differing events (`decisions`), starting at `offset`."""
         return msgspec.structs.replace(self, decisions=self.decisions[offset : offset + limit])
 
 
-def compare_runs(a: Path, b: Path, limit: int | None = None) -> Comparison:
+def compare_runs(a: Path, b: Path, limit: int | None = None) -> RunComparison:
     """Compare the runs in two folders, and list `limit` decisions at most.
 
     Raises ArchiveError unless both have a readable log and metrics.
@@ -77,7 +77,7 @@ def compare_runs(a: Path, b: Path, limit: int | None = None) -> Comparison:
     differences, equal = align(*(_events(run, types) for run in runs.values()))
     decisions = [each for each in differences if type(each.event) in _DECIDED]
     of_logs = f"{partial} logged only decisions, so texts, questions and votes are not compared and may differ earlier."
-    return Comparison(
+    return RunComparison(
         compared.settings,
         compared.metrics,
         [of_logs, *compared.caveats] if partial else compared.caveats,

@@ -10,8 +10,8 @@ from math import isclose
 from pathlib import Path
 from typing import NamedTuple
 
-from quorum.replay.difference.changes import Change, changed_book
-from quorum.replay.settings import Settings
+from quorum.replay.difference.changes import WhatIfChange, changed_book
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
@@ -24,7 +24,7 @@ class RowReplay(NamedTuple):
     """The book and the inputs that repeat a row of a sweep, and what the sweep has recorded about that row."""
 
     book: Book
-    settings: Settings
+    settings: BacktestOptions
     row: SweptRow
 
     @classmethod
@@ -44,8 +44,10 @@ class RowReplay(NamedTuple):
             advice = f"name it with `quorum replay SWEEP --row {rank} --archive PLACE`"
             raise ArchiveError(f"{sweep}: its archive has moved, or is in a bucket; {advice}")
         start, end = inputs.start_ns, inputs.end_ns
-        settings = Settings(archive=archive, start_ns=start, end_ns=end, verdicts=verdicts, cassette=cassette, out=out)
-        return cls(changed_book(book, Change()), settings, row)
+        settings = BacktestOptions(
+            archive=archive, start_ns=start, end_ns=end, verdicts=verdicts, cassette=cassette, out=out
+        )
+        return cls(changed_book(book, WhatIfChange()), settings, row)
 
     def is_reproduced_by(self, run: Finished) -> bool:
         """Return whether a run has this row's book, number of fills and end equity."""

@@ -19,9 +19,9 @@ from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.display.formats import moment
 from quorum.ledger.money import CENT, exact, quantize, subtract
-from quorum.replay.difference.changes import Change, changed_book
-from quorum.replay.difference.comparison import Comparison, compare_runs
-from quorum.replay.settings import Settings, Sources
+from quorum.replay.difference.changes import WhatIfChange, changed_book
+from quorum.replay.difference.comparison import RunComparison, compare_runs
+from quorum.replay.settings import BacktestOptions, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError
@@ -34,7 +34,7 @@ from quorum.strategies.host.loading import is_function
 FROM_LIVE = "`quorum replay LAKE --book NAME --set …` backtests a session's lake with and without a change"
 
 
-class Answers(msgspec.Struct, frozen=True):
+class AnswerCounts(msgspec.Struct, frozen=True):
     """How a model's questions were answered in a what-if: from the record, by a built-in voter, or not at all."""
 
     model: str
@@ -45,16 +45,16 @@ class Answers(msgspec.Struct, frozen=True):
     recorded_pct: float
 
 
-def replay_changed(original: Path, change: Change, out: Path) -> Comparison:
+def replay_changed(original: Path, change: WhatIfChange, out: Path) -> RunComparison:
     """Write the what-if of a run to `out`, and compare the two. Raises QuorumError."""
-    from quorum.replay.run import Run  # noqa: PLC0415 - a server needs it only in a child process
+    from quorum.replay.run import RunningReplay  # noqa: PLC0415 - a server needs it only in a child process
 
     run = Finished.read(original)
-    Run(changed_book(run.book, change), same_inputs(run, out)).run(lambda _: None)
+    RunningReplay(changed_book(run.book, change), same_inputs(run, out)).run(lambda _: None)
     return compare_runs(original, out)
 
 
-def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Settings:
+def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> BacktestOptions:
     """Return the settings that replay a run's period, data and answers into `out`, without a report.
 
     `archive` replaces the run's own, and is used as it is. Raises ArchiveError if the run cannot be repeated.
@@ -62,7 +62,9 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
     sources, log = _sources(run, archive), run.summary.log
     if out.resolve() in (run.folder.resolve(), sources.verdicts):
         raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
-    return Settings(**msgspec.structs.asdict(sources), out=out, report=False, log=log, repeats_verdicts=log == "full")
+    return BacktestOptions(
+        **msgspec.structs.asdict(sources), out=out, report=False, log=log, repeats_verdicts=log == "full"
+    )
 
 
 def same_sources(run: Finished, archive: Place | None) -> Sources:
@@ -152,10 +154,10 @@ def _difference(run: Finished, fills: Sequence[OrderFilled], profit: Decimal, un
     return "" if profit == stated else f"the profit is {profit} instead of {stated}"
 
 
-def answers_of(run: Finished) -> list[Answers]:
+def answers_of(run: Finished) -> list[AnswerCounts]:
     """Return how each model's questions were answered in a what-if that has just ended."""
     return [
-        Answers(model, n.requests, n.recorded, n.asked, n.unanswered, round(100 * n.recorded / n.requests, 2))
+        AnswerCounts(model, n.requests, n.recorded, n.asked, n.unanswered, round(100 * n.recorded / n.requests, 2))
         for model, n in run.coverage().items()
         if n.requests
     ]

@@ -22,7 +22,7 @@ Phase = Literal["open", "inside", "close"]
 """Part of a row. A trade or a quote has only an open. The close is all that an order sees if it arrives in a bar."""
 
 
-class Leg(msgspec.Struct, frozen=True, gc=False):
+class Stretch(msgspec.Struct, frozen=True, gc=False):
     """One stretch of the assumed price path inside a bar, such as from the open to the low."""
 
     phase: Phase
@@ -78,23 +78,23 @@ def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:
     return opens_at, ends_at if length > NS_PER_DAY else min(opens_at + length, calendar.next_close(opens_at))
 
 
-def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:
+def ways(bar: Moment) -> tuple[tuple[Stretch, ...], tuple[Stretch, ...]]:
     """Return a bar's two possible price paths: open, low, high, close; and open, high, low, close."""
     first, high, low, last = bar.values[:4]
     return (
-        (Leg("inside", first, low), Leg("inside", low, high), Leg("inside", high, last)),
-        (Leg("inside", first, high), Leg("inside", high, low), Leg("inside", low, last)),
+        (Stretch("inside", first, low), Stretch("inside", low, high), Stretch("inside", high, last)),
+        (Stretch("inside", first, high), Stretch("inside", high, low), Stretch("inside", low, last)),
     )
 
 
-def shorter_way(bar: Moment) -> tuple[Leg, ...]:
+def shorter_way(bar: Moment) -> tuple[Stretch, ...]:
     """Return the likelier price path through a bar: open, low, high, close if it rose, and otherwise the high first."""
     return ways(bar)[bar.values[3] < bar.values[0]]
 
 
-def beyond(bar: Moment, limit: float) -> Leg:
+def beyond(bar: Moment, limit: float) -> Stretch:
     """Return the worst-case price path after a limit order that arrived inside a bar has filled: on to the bar's
     extreme.
     """
     _, high, low, last = bar.values[:4]
-    return Leg("close", limit, low if last < limit else high)
+    return Stretch("close", limit, low if last < limit else high)

@@ -11,7 +11,7 @@ from math import inf
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.corporate_actions import book_action
-from quorum.ledger.margin import Holding, available, cushion, liquidation_price, price_after
+from quorum.ledger.margin import MarkedPosition, available, cushion, liquidation_price, price_after
 from quorum.ledger.money import (
     ONE,
     ZERO,
@@ -29,8 +29,8 @@ from quorum.ledger.rates import Rates, converted
 from quorum.market.bars import LATE_BAR_S
 from quorum.market.calendar import calendars
 from quorum.market.frame import BAR, QUOTE
-from quorum.replay.exchange.bar_path import Leg, next_bar
-from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
+from quorum.replay.exchange.bar_path import Stretch, next_bar
+from quorum.replay.exchange.costs import FEE_STEP, Costs, FillTerms
 from quorum.replay.exchange.market_rules import day_offset_ns
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment, seen_in
 from quorum.replay.exchange.tape import Tape
@@ -151,7 +151,7 @@ class Clearing:
             proceeds = add(before, proceeds)
         self.state.late_proceeds = fill.occurred_at, proceeds
 
-    def _margined(self, k: int) -> Holding:
+    def _margined(self, k: int) -> MarkedPosition:
         """Return a position in the book's currency, in which margin is reckoned."""
         held = self.holding(k)
         if k not in self.rates.foreign:
@@ -159,12 +159,12 @@ class Clearing:
         rate = self.rate(k)
         return held._replace(cost=converted(held.cost, rate), rate=rate)
 
-    def holding(self, k: int) -> Holding:
+    def holding(self, k: int) -> MarkedPosition:
         """Return the position in the book's `k`-th instrument, at its last price and in its quote currency."""
         own, price = self.state.held[k], exact(self.tape.read_one(k).last_price)
-        return Holding(self.book.instruments[k], own.quantity, own.cost, price)
+        return MarkedPosition(self.book.instruments[k], own.quantity, own.cost, price)
 
-    def holdings(self) -> dict[int, Holding]:
+    def holdings(self) -> dict[int, MarkedPosition]:
         """Return the open positions in the book's currency, by instrument."""
         return {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
 
@@ -287,7 +287,7 @@ class Clearing:
         self.pay(self.rates.currency(k), paid.amount)
         return paid
 
-    def liquidate(self, k: int, moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
+    def liquidate(self, k: int, moment: Moment, leg: Stretch, *, is_last: bool = False) -> list[Event]:
         """Liquidate a contract if this stretch of a bar reaches its liquidation price. `is_last` marks the last one."""
         if not self.state.held[k].quantity or self.state.held[k].pending_bar or self.is_judged_jointly(k, moment):
             return []
@@ -329,15 +329,15 @@ class Clearing:
         held = self.holding(k)._replace(price=price)
         return self._close(k, held, LIQUIDATION, self._penalty(k, held), at, known_at)
 
-    def _penalty(self, k: int, held: Holding) -> Decimal:
+    def _penalty(self, k: int, held: MarkedPosition) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""
         if not held.is_cross:
             return add(held.margin, subtract(held.value, held.cost))
         return held.maintenance if held.instrument.kind == "perpetual" else self._taker_fee(k, held)
 
-    def _taker_fee(self, k: int, held: Holding) -> Decimal:
+    def _taker_fee(self, k: int, held: MarkedPosition) -> Decimal:
         return self.costs[k].fee(
-            Deal("sell" if held.quantity > ZERO else "buy", magnitude(held.quantity), _notional(held))
+            FillTerms("sell" if held.quantity > ZERO else "buy", magnitude(held.quantity), _notional(held))
         )
 
     def settle(self, k: int, now: int) -> Event:
@@ -346,7 +346,7 @@ class Clearing:
         due = min(due, max(now - self.latency_ns, self.costs[k].expires_at + 1))  # another row may have ended the wait
         return self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
 
-    def _close(self, k: int, held: Holding, why: str, fee: Decimal, at: int, known_at: int) -> Event:
+    def _close(self, k: int, held: MarkedPosition, why: str, fee: Decimal, at: int, known_at: int) -> Event:
         own = self.state.held[k]
         id = derived_id(own.last_fill, "clearing", 0)
         fill = OrderFilled(
@@ -410,5 +410,5 @@ def with_payments(answers: list[Event], held: Decimal, payments: Callable[[Order
     return events
 
 
-def _notional(held: Holding) -> Decimal:
+def _notional(held: MarkedPosition) -> Decimal:
     return multiply(multiply(held.price, magnitude(held.quantity)), held.instrument.multiplier)

@@ -56,7 +56,7 @@ def usual_overrun_pct(bar_ns: float) -> float:
     return min(100.0, round(MINUTE_OVERRUN_PCT * sqrt(NS_PER_MIN / bar_ns), 2))
 
 
-class Deal(msgspec.Struct, frozen=True, gc=False):
+class FillTerms(msgspec.Struct, frozen=True, gc=False):
     """The details of a fill that determine its fee, such as its side, its size and whether it was maker or taker."""
 
     side: Side
@@ -164,11 +164,11 @@ class Costs:
         pct = usual_overrun_pct(hit.bar_ns) if self._overrun_pct is None else self._overrun_pct
         return add(price, percent_of(subtract(exact(hit.worst), price), exact(pct)))
 
-    def fee_of_fill(self, order: Working, deal: Deal, _at: int, /) -> Decimal:
+    def fee_of_fill(self, order: Working, deal: FillTerms, _at: int, /) -> Decimal:
         """Return the fee of an order's next fill."""
         return self.fee(deal, order)
 
-    def fee(self, deal: Deal, order: Working | None = None) -> Decimal:
+    def fee(self, deal: FillTerms, order: Working | None = None) -> Decimal:
         """Return commission, tax and spread, in the quote currency. An order's first fill pays its minimum."""
         notional = deal.notional.copy_abs()
         fee = multiply(notional, self._rate[deal.liquidity])
@@ -189,7 +189,7 @@ class Costs:
     def cost(self, order: Working, quantity: Decimal, price: Decimal, hit: Hit, row: Moment) -> Decimal:
         """Return what the next fill of a purchase would cost with its fee, in the quote currency."""
         notional = multiply(multiply(price, quantity), self.instrument.multiplier)
-        deal = Deal("buy", quantity, notional, hit.liquidity, row.kind == QUOTE)
+        deal = FillTerms("buy", quantity, notional, hit.liquidity, row.kind == QUOTE)
         return add(notional, self.fee(deal, replace(order)))  # a copy, because `fee` notes the commission on it
 
     def affordable(

@@ -20,10 +20,17 @@ from quorum.ledger.money import ONE, ZERO, add, divide, exact, floor_to_step, mu
 from quorum.ledger.order_states import NOT_RESTING
 from quorum.ledger.triggers import level_of
 from quorum.market.frame import BAR, QUOTE
-from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, shorter_way, ways
+from quorum.replay.exchange.bar_path import Stretch, beyond, next_bar, shorter_way, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
-from quorum.replay.exchange.costs import Deal
-from quorum.replay.exchange.market_rules import History, Obstacle, day_offset_ns, is_locked, is_suspended, trading_day
+from quorum.replay.exchange.costs import FillTerms
+from quorum.replay.exchange.market_rules import (
+    EarlierData,
+    Obstacle,
+    day_offset_ns,
+    is_locked,
+    is_suspended,
+    trading_day,
+)
 from quorum.replay.exchange.matching import (
     Hit,
     Prices,
@@ -36,7 +43,7 @@ from quorum.replay.exchange.matching import (
     stays_marketable,
     would_lose,
 )
-from quorum.replay.exchange.state import RANGE, VOLUME, Lot, Moment, Working
+from quorum.replay.exchange.state import RANGE, VOLUME, Moment, SimulatedLot, Working
 from quorum.replay.exchange.trailing import depends_on_path, trailed
 from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.schemas.base import Event, derived_id
@@ -154,7 +161,7 @@ class Listing:
         if action.action == "split":
             held.bought = new_lots(held.bought, action)
             held.lots = {
-                id: Lot(new_level(price, action) or ZERO, new_lots(quantity, action))
+                id: SimulatedLot(new_level(price, action) or ZERO, new_lots(quantity, action))
                 for id, (price, quantity) in held.lots.items()
             }
             for order in [*held.orders.values()]:
@@ -178,7 +185,7 @@ class Listing:
         Each order fills at most once.
         """
         events: list[Event] = []
-        opening = Leg("open", moment.values[0], moment.values[0])
+        opening = Stretch("open", moment.values[0], moment.values[0])
         self._traded = self._traded_at_open(moment)
         self.held.traded_at_open = {}
         met, arriving, ended = self._meeting(moment, opening, events)
@@ -212,7 +219,7 @@ class Listing:
         met = self._meeting_open(bar)
         has_exit = any(each.triggered and each.reducing for each in met)
         orders = [each for each in met if each.triggered or (has_exit and not is_offer(each))]
-        self._open(orders, bar, Leg("open", bar.values[0], bar.values[0]), events)
+        self._open(orders, bar, Stretch("open", bar.values[0], bar.values[0]), events)
         return events
 
     def _traded_at_open(self, bar: Moment) -> dict[Side, Decimal]:
@@ -253,7 +260,7 @@ class Listing:
         withdrawn, self.held.withdrawn = self.held.withdrawn, ()
         for order in withdrawn if bar.kind == BAR else ():
             first, high, low, close = bar.values[:4]
-            legs = Leg("open", first, first), Leg("inside", first, low), Leg("inside", first, high)
+            legs = Stretch("open", first, first), Stretch("inside", first, low), Stretch("inside", first, high)
             hits = [hit for leg in legs if (hit := match(order, bar, leg))]
             if hits and bar.starts_at < order.ends_at:
                 loss = hits[0].price - close if order.request.side == "buy" else close - hits[0].price
@@ -262,7 +269,7 @@ class Listing:
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether any open order would fill at a bar's open, or as the price moves from there to `price`."""
         first, waiting = bar.values[0], self._meeting_open(bar)
-        legs = Leg("open", first, first), Leg("inside", first, price)
+        legs = Stretch("open", first, first), Stretch("inside", first, price)
         return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
 
     def _meeting_open(self, bar: Moment) -> list[Working]:
@@ -270,7 +277,7 @@ class Listing:
         early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
         return [each for each in early if _is_active(each, bar, from_open=True)]
 
-    def _meeting(self, moment: Moment, opening: Leg, events: list[Event]) -> tuple[list[Working], ...]:
+    def _meeting(self, moment: Moment, opening: Stretch, events: list[Event]) -> tuple[list[Working], ...]:
         """Return the orders that meet a row from its start, those that arrive in it, and those that end with it.
 
         A post-only order that is marketable is rejected instead. Inside a bar, the open stands for the price then.
@@ -290,7 +297,7 @@ class Listing:
                 arriving.append(order)
         return waiting, arriving, ended
 
-    def _open(self, orders: list[Working], moment: Moment, opening: Leg, events: list[Event]) -> list[Working]:
+    def _open(self, orders: list[Working], moment: Moment, opening: Stretch, events: list[Event]) -> list[Working]:
         """Trade at a row's first price, and return the orders left. Those that came just after it take their turn."""
         waiting: list[Working] = []
         late: list[Working] = []
@@ -310,7 +317,7 @@ class Listing:
         self, waiting: list[Working], arriving: list[Working], bar: Moment, events: list[Event]
     ) -> list[Working]:
         """Trade the orders that have arrived inside a bar at its close, and return those left."""
-        closing = Leg("close", bar.values[3], bar.values[3])
+        closing = Stretch("close", bar.values[3], bar.values[3])
         arriving = [each for each in arriving if each.request.id in self.held.orders]
         self._follow(arriving, bar, closing, events)
         if self._is_contract:
@@ -326,7 +333,7 @@ class Listing:
         for order, _ in self._trailing(waiting):
             self._set_level(order, bar.occurred_at)
 
-    def _follow_way(self, waiting: list[Working], bar: Moment, way: Iterable[Leg], events: list[Event]) -> None:
+    def _follow_way(self, waiting: list[Working], bar: Moment, way: Iterable[Stretch], events: list[Event]) -> None:
         for leg in way:
             self._trail(waiting, leg.start)
             self._follow(waiting, bar, leg, events)
@@ -335,16 +342,16 @@ class Listing:
         for order, lot in self._trailing(orders):
             order.level = trailed(order, lot, price)
 
-    def _trailing(self, orders: list[Working]) -> list[tuple[Working, Lot]]:
+    def _trailing(self, orders: list[Working]) -> list[tuple[Working, SimulatedLot]]:
         """Return the stops that follow ticks, each with the lot that it protects."""
         return [(x, lot) for x in orders if x.request.trails and (lot := self.held.lots.get(x.request.protects))]
 
-    def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Leg]:
+    def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Stretch]:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
         first, high, low = bar.values[:3]
         falls, rises = (
-            first_hit(orders, bar, Leg("inside", first, low), {}),
-            first_hit(orders, bar, Leg("inside", first, high), {}),
+            first_hit(orders, bar, Stretch("inside", first, low), {}),
+            first_hit(orders, bar, Stretch("inside", first, high), {}),
         )
         if not (falls or rises or (self._is_contract and self.held.quantity)):
             return ()
@@ -354,7 +361,7 @@ class Listing:
             return both[0]
         return min(both, key=lambda way: self._try_way(orders, bar, way))
 
-    def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Leg]) -> Decimal:
+    def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Stretch]) -> Decimal:
         """Follow a way with a copy of the state, and return the position's value at the close less what it spent."""
         state = self._clearing.state
         kept = self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds
@@ -371,7 +378,7 @@ class Listing:
         state.held[self.index] = self.held
         return value
 
-    def _follow(self, waiting: list[Working], moment: Moment, leg: Leg, events: list[Event]) -> None:
+    def _follow(self, waiting: list[Working], moment: Moment, leg: Stretch, events: list[Event]) -> None:
         """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`.
 
         A stop entry fills beyond its trigger. The prices in between came before its position, so they count for all
@@ -382,7 +389,7 @@ class Listing:
             order, hit = found
             if self._is_contract:
                 reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
-                events += self._liquidate(waiting, moment, Leg(leg.phase, leg.start, reached))
+                events += self._liquidate(waiting, moment, Stretch(leg.phase, leg.start, reached))
                 if order.request.id not in self.held.orders:
                     continue
             if not self._comes_to_rest(order, hit, moment):
@@ -391,7 +398,7 @@ class Listing:
                 if hit.worst is not None and order.request.role == "entry":
                     entered[order.request.id] = float(self._costs.reached(hit))
             if leg.phase == "inside":
-                leg = Leg(leg.phase, hit.price, leg.end)
+                leg = Stretch(leg.phase, hit.price, leg.end)
             elif leg.phase == "close" and hit.liquidity == "maker":
                 own = [each for each in waiting if each.request.protects == order.request.id]
                 waiting[:] = [each for each in waiting if each not in own]
@@ -400,7 +407,7 @@ class Listing:
         if self._is_contract:
             events += self._liquidate(waiting, moment, leg)
 
-    def _liquidate(self, waiting: list[Working], moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
+    def _liquidate(self, waiting: list[Working], moment: Moment, leg: Stretch, *, is_last: bool = False) -> list[Event]:
         """Liquidate the position if a leg goes that far, and take the entries that end with it from `waiting`."""
         if events := self._clearing.liquidate(self.index, moment, leg, is_last=is_last):
             events = self.without_entries(events[0])
@@ -491,7 +498,7 @@ class Listing:
             self.held.first_at = {"outsized": moment.last_at} | self.held.first_at
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
-            deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
+            deal = FillTerms(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
             fill = self._fill(order, hit, deal, price, at, observed_at)
             if not self._instrument.same_day_sale and request.side == "buy":
                 self._note_purchase(quantity, self._day_of(hit, moment))
@@ -522,11 +529,13 @@ class Listing:
         """Return what a purchase would cost if a row reaches it and cash were no limit, in the book's currency."""
         first = row.values[0]
         from_open = meets_open(order, row.starts_at, row.occurred_at)
-        legs = [Leg("open", first, first)] if from_open else []
+        legs = [Stretch("open", first, first)] if from_open else []
         if row.kind == BAR:
             _, high, low, close = row.values[:4]
             legs += (
-                [Leg("inside", first, low), Leg("inside", first, high)] if from_open else [Leg("close", close, close)]
+                [Stretch("inside", first, low), Stretch("inside", first, high)]
+                if from_open
+                else [Stretch("close", close, close)]
             )
         hit = next(filter(None, (match(order, row, leg) for leg in legs)), None)
         if hit is None or not _is_active(order, row, from_open=from_open):
@@ -541,7 +550,7 @@ class Listing:
         """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
         held, side, seen = self.held, order.request.side, self._clearing.tape.read_one(self.index)
         bits = seen.bars_have
-        history = History(seen.previous_close, bool(bits & VOLUME), bool(bits & RANGE))
+        history = EarlierData(seen.previous_close, bool(bits & VOLUME), bool(bits & RANGE))
         obstacle: Obstacle
         if is_suspended(self._instrument, moment, history):
             most, obstacle = ZERO, "suspension"
@@ -619,7 +628,7 @@ class Listing:
         allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
-    def _fill(self, order: Working, hit: Hit, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
+    def _fill(self, order: Working, hit: Hit, deal: FillTerms, price: Decimal, at: int, observed_at: int) -> Event:
         """Book a fill and return its event. The fill of an entry activates the orders that protect it."""
         request, price = order.request, plain(price)
         quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)

@@ -27,7 +27,7 @@ NEAR_LIMIT = 0.9
 _SIZE_AND_PRICE_COLUMNS = {BAR: ((4, 3),), TRADE: ((1, 0),), QUOTE: ((2, 0), (3, 1))}
 
 
-class History(NamedTuple):
+class EarlierData(NamedTuple):
     """The facts from an instrument's earlier data, such as its previous close, that reveal suspensions and price
     limits.
     """
@@ -52,7 +52,7 @@ def in_units(instrument: Instrument, row: Moment) -> Moment:
     return replace(row, values=values)
 
 
-def is_suspended(instrument: Instrument, row: Moment, history: History) -> bool:
+def is_suspended(instrument: Instrument, row: Moment, history: EarlierData) -> bool:
     """Return whether a bar shows a trading suspension: it has no volume, and its high equals its low.
 
     A changed close is no suspension if the data has never had volume, as in the early years of an index.
@@ -63,7 +63,7 @@ def is_suspended(instrument: Instrument, row: Moment, history: History) -> bool:
     return not volume and high == low and (history.has_volume or row.price_before in (0.0, close))
 
 
-def is_locked(instrument: Instrument, row: Moment, history: History, side: Side, *, at_close: bool) -> bool:
+def is_locked(instrument: Instrument, row: Moment, history: EarlierData, side: Side, *, at_close: bool) -> bool:
     """Return whether an order cannot fill because the market is locked limit-up (for a buy) or limit-down (for a sale).
 
     With `at_close`, only a bar's close has to be locked. A quote is locked up once its bid is at the limit.

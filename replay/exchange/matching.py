@@ -15,7 +15,7 @@ import msgspec
 from quorum.ledger.triggers import waits_above
 from quorum.market.calendar import Calendar
 from quorum.market.frame import BAR, QUOTE, TRADE
-from quorum.replay.exchange.bar_path import Leg, Phase, next_bar
+from quorum.replay.exchange.bar_path import Phase, Stretch, next_bar
 from quorum.replay.exchange.state import Moment, Working
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -103,7 +103,7 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
 
 
 def first_hit(
-    orders: Iterable[Working], moment: Moment, leg: Leg, entered: Mapping[str, float]
+    orders: Iterable[Working], moment: Moment, leg: Stretch, entered: Mapping[str, float]
 ) -> tuple[Working, Hit] | None:
     """Return the order that one stretch of a bar's price path reaches first, and where; None if it reaches none.
 
@@ -117,7 +117,7 @@ def first_hit(
     for order in orders:
         if order.is_dormant:
             continue
-        own = Leg(leg.phase, entered[entry], leg.end) if (entry := order.request.protects) in entered else leg
+        own = Stretch(leg.phase, entered[entry], leg.end) if (entry := order.request.protects) in entered else leg
         if hit := match(order, moment, own):
             rank = (
                 0
@@ -134,7 +134,7 @@ def first_hit(
     return first
 
 
-def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
+def match(order: Working, moment: Moment, leg: Stretch) -> Hit | None:
     """Return where an active order fills on one stretch of a bar's price path, or None if it does not.
 
     A stop trades when its trigger is touched, or at the first price if that is beyond it. So does a take-profit, but

@@ -11,7 +11,7 @@ from itertools import pairwise
 from typing import NamedTuple, get_args
 
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.margin import Holding
+from quorum.ledger.margin import MarkedPosition
 from quorum.ledger.money import (
     ZERO,
     add,
@@ -24,7 +24,7 @@ from quorum.ledger.money import (
     to_step,
     total,
 )
-from quorum.ledger.position import Position, change_position
+from quorum.ledger.position import BookedPosition, change_position
 from quorum.replay.exchange.clearing import Clearing, change_by, traded_at, with_payments
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.replay.exchange.state import Moment
@@ -90,7 +90,7 @@ class Carry:
         self.begin_day(at)
         return [x for number, each in enumerate(owed) for x in self._pay(each, at - len(owed) + number, at)]
 
-    def with_corrections(self, k: int, held: Holding, answers: list[Event], row: Moment) -> list[Event]:
+    def with_corrections(self, k: int, held: MarkedPosition, answers: list[Event], row: Moment) -> list[Event]:
         """Return a bar's order reports, with the overnight charges that its fills owe or get back."""
         state, paid_until = self._state, self._state.carry_at - NS_PER_DAY
         fills, today = [each for each in answers if type(each) is OrderFilled], paid_until // NS_PER_DAY
@@ -109,9 +109,9 @@ class Carry:
 
         return with_payments(answers, held.quantity, payments)
 
-    def _stages(self, k: int, held: Holding, fills: list[OrderFilled]) -> list[list[_Cost]]:
+    def _stages(self, k: int, held: MarkedPosition, fills: list[OrderFilled]) -> list[list[_Cost]]:
         """Return the costs of a night before these newest fills, and after each of them."""
-        rates, position = self._clearing.rates, Position(quantity=held.quantity, cost=held.cost)
+        rates, position = self._clearing.rates, BookedPosition(quantity=held.quantity, cost=held.cost)
         currency = rates.currency(k)
         cash = dict.fromkeys((rates.home, currency), ZERO)
         stages = [(held, cash | {currency: self._unmoved(k, position)})]
@@ -133,7 +133,7 @@ class Carry:
             for each, bearing in stages
         ]
 
-    def _position_costs(self, k: int, held: Holding) -> list[_Cost]:
+    def _position_costs(self, k: int, held: MarkedPosition) -> list[_Cost]:
         fees, currency, is_short = self._fees[k], self._clearing.rates.currency(k), held.quantity < ZERO
         rates: dict[Overnight, float] = {"swap": -(fees.swap_short_pct if is_short else fees.swap_long_pct)}
         if is_short and held.instrument.kind == "spot":
@@ -155,7 +155,7 @@ class Carry:
                 cash[rates.currency(k)] = add(cash[rates.currency(k)], cost)
         return cash
 
-    def _unmoved(self, k: int, position: Position) -> Decimal:
+    def _unmoved(self, k: int, position: BookedPosition) -> Decimal:
         """Return a position's cost if no cash has moved for it, or if that cash is the lender's collateral; else 0."""
         is_spot = self._book.instruments[k].kind == "spot"
         return ZERO if position.quantity >= ZERO and is_spot and not self._fees[k].has_swaps else position.cost

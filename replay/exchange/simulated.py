@@ -15,7 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER, pack, unpack
-from quorum.ledger.margin import Holding
+from quorum.ledger.margin import MarkedPosition
 from quorum.ledger.money import exact
 from quorum.market.frame import BAR, Frame
 from quorum.replay.exchange.bar_path import moment_of
@@ -386,7 +386,7 @@ class SimulatedExchange:
         if listing.held.withdrawn:
             listing.count_avoided(moment)
         if events and self._carry.is_on:
-            carried = Holding(instrument, before, cost, exact(moment.price_before))
+            carried = MarkedPosition(instrument, before, cost, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events, moment)
         if self._clearing.contracts:
             events = self._clearing.with_funding(listing.index, before, events, moment)

@@ -14,7 +14,7 @@ import numpy as np
 
 from quorum.agents.state.snapshot import NEVER, Reindex
 from quorum.ledger.money import ZERO, add, subtract
-from quorum.ledger.position import Position
+from quorum.ledger.position import BookedPosition
 from quorum.market.frame import BAR
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
@@ -81,7 +81,7 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """Whether a rule of the market has kept it from filling."""
 
 
-class Lot(NamedTuple):
+class SimulatedLot(NamedTuple):
     """The part of a position that one entry has opened."""
 
     first_price: Decimal
@@ -97,12 +97,12 @@ class Funding(NamedTuple):
     per_unit: Decimal
 
 
-class Held(Position, kw_only=True):
+class InstrumentAccount(BookedPosition, kw_only=True):
     """The book's position and orders in one instrument."""
 
     orders: dict[str, Working] = msgspec.field(default_factory=dict)
     """By id, in order of arrival."""
-    lots: dict[str, Lot] = msgspec.field(default_factory=dict)
+    lots: dict[str, SimulatedLot] = msgspec.field(default_factory=dict)
     """By id of the entry, oldest first."""
     known_at: int = 0
     """When the book learns of the last fill. No later fill is reported before it, even on a late tick."""
@@ -146,7 +146,7 @@ class Held(Position, kw_only=True):
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Assign a position change to the entries (lots) that it affects. A reduction hits `entry`, then the oldest."""
         if not self.quantity or change.copy_negate() == self.quantity:  # most fills open or close the whole position
-            self.lots = {} if self.quantity else {entry: Lot(price, change.copy_abs())}
+            self.lots = {} if self.quantity else {entry: SimulatedLot(price, change.copy_abs())}
             return
         lots, size, held = self.lots, change.copy_abs(), self.quantity.copy_abs()
         closed = min(size, held) if (change > ZERO) != (self.quantity > ZERO) else ZERO
@@ -157,7 +157,7 @@ class Held(Position, kw_only=True):
             name = entry if entry in lots else next(iter(lots))
             first_price, quantity = lots[name]
             if quantity > closed:
-                lots[name] = Lot(first_price, subtract(quantity, closed))
+                lots[name] = SimulatedLot(first_price, subtract(quantity, closed))
                 break
             closed = subtract(closed, lots.pop(name).quantity)
             for guard in self.orders.values():
@@ -167,7 +167,7 @@ class Held(Position, kw_only=True):
                     guard.awaits_row = False
         if opened:
             first_price, quantity = lots.get(entry) or (price, ZERO)
-            lots[entry] = Lot(first_price, add(quantity, opened))
+            lots[entry] = SimulatedLot(first_price, add(quantity, opened))
 
 
 class Seen(msgspec.Struct, gc=False):
@@ -215,7 +215,7 @@ class ExchangeState(msgspec.Struct):
     """The exchange's complete state. Lists and arrays are indexed by instrument, in the book's order."""
 
     instruments: tuple[str, ...]
-    held: list[Held]
+    held: list[InstrumentAccount]
     seen: list[np.ndarray]
     """The `columns_of` what the tape had seen at the last snapshot."""
     known: dict[str, None] = {}
@@ -255,4 +255,6 @@ class ExchangeState(msgspec.Struct):
 
 def empty_state(instruments: Sequence[str]) -> ExchangeState:
     """Return the state of a venue without positions and orders."""
-    return ExchangeState(tuple(instruments), [Held() for _ in instruments], columns_of([Seen()] * len(instruments)))
+    return ExchangeState(
+        tuple(instruments), [InstrumentAccount() for _ in instruments], columns_of([Seen()] * len(instruments))
+    )

@@ -6,10 +6,10 @@ distance, every path gives the same result.
 
 from __future__ import annotations
 
-from quorum.replay.exchange.state import Lot, Moment, Working
+from quorum.replay.exchange.state import Moment, SimulatedLot, Working
 
 
-def trailed(order: Working, lot: Lot, price: float) -> float:
+def trailed(order: Working, lot: SimulatedLot, price: float) -> float:
     """Return where a trailing stop lies after the market has reached a price."""
     side, level = _side(order), order.level
     for trail in order.request.trails:
@@ -20,7 +20,7 @@ def trailed(order: Working, lot: Lot, price: float) -> float:
     return level
 
 
-def depends_on_path(order: Working, lot: Lot, bar: Moment) -> bool:
+def depends_on_path(order: Working, lot: SimulatedLot, bar: Moment) -> bool:
     """Return whether a trailing stop would be hit inside a bar if the bar's best price came before its worst."""
     side = _side(order)
     best, worst = bar.values[1:3][::side]

@@ -20,13 +20,13 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import as_answer_to
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
-from quorum.replay.difference.changes import Change, changed_book
+from quorum.replay.difference.changes import WhatIfChange, changed_book
 from quorum.replay.difference.whatif import check_reproduced, same_sources
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.matching import Hit
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.exchange.state import Moment, Working
-from quorum.replay.frictions.steps import COMMANDS, Conditions
+from quorum.replay.frictions.steps import COMMANDS, FrictionSetup
 from quorum.replay.ports import Gateway
 from quorum.replay.warm_up import Past
 from quorum.reports.pages.compare import Finished
@@ -40,11 +40,11 @@ from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
 from quorum.series.checks import Check
 from quorum.strategies.host.errors import as_book_error
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import load_file
 
 
-class Played:
+class FrictionLog:
     """A minimal log of one backtest, with only what the table of friction costs needs."""
 
     def __init__(self) -> None:
@@ -78,21 +78,21 @@ class Replays:
 
     def __init__(self, run: Finished, archive: Place | None, named: Collection[Code]) -> None:
         """Find the run's inputs. Raises QuorumError if one is missing, or its code is neither trusted nor `named`."""
-        self._run, self._book = run, changed_book(run.book, Change(), named=named)
+        self._run, self._book = run, changed_book(run.book, WhatIfChange(), named=named)
         self._sources = sources = same_sources(run, archive)
         self._past = Past(sources.archive, self._book, sources.start_ns)
         self._answers = _SameAnswers(SharedAnswers(sources.verdicts, sources.cassette).for_run(self._book))
 
-    def reproduce(self) -> tuple[Conditions, Played]:
+    def reproduce(self) -> tuple[FrictionSetup, FrictionLog]:
         """Repeat the run, and return its conditions and its result. Raises DivergedError if it comes out otherwise."""
-        played = self._play(Conditions(self._book))
+        played = self._play(FrictionSetup(self._book))
         check_reproduced(self._run, played.fills, played.profit, self._answers.missing)
         self._answers.is_complete = True
-        return Conditions(
+        return FrictionSetup(
             self._book, FundingSettled in played.inputs, played.has_quotes, COMMANDS & played.inputs
         ), played
 
-    def under(self, conditions: Conditions) -> Played:
+    def under(self, conditions: FrictionSetup) -> FrictionLog:
         """Repeat the backtest under other conditions, such as without fees, and return the result.
 
         Call `reproduce` first. Raises QuorumError, for example if the book now asks questions that the run did not ask.
@@ -102,14 +102,14 @@ class Replays:
             raise BookError("the book asks questions that the run did not ask; replay it without `rag`")
         return played
 
-    def _play(self, conditions: Conditions) -> Played:
-        book, sources, played = conditions.book, self._sources, Played()
+    def _play(self, conditions: FrictionSetup) -> FrictionLog:
+        book, sources, played = conditions.book, self._sources, FrictionLog()
         archive = open_archive(sources.archive, self._book, sources.start_ns, sources.end_ns)
         data = Data.streamed(book, archive, self._past, sources.passages)
         data = data._replace(inputs=_without(data.inputs, COMMANDS - conditions.commands))
         exchange = SimulatedExchange if conditions.pays_funding else _WithoutFunding
         venue = exchange(book, Costs if conditions.pays_quoted_spread else _AtTheMiddle)
-        host = partial(Host, load=load_file if book.risk.code else _without_checks)
+        host = partial(CodeHost, load=load_file if book.risk.code else _without_checks)
         with gc_paused(), as_book_error(str(book.strategy.rule)):
             replay = Backtest(book, data, self._answers, venue, played, host=host)
             for frame in replay:

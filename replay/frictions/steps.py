@@ -29,7 +29,7 @@ NOT_LIMITS = (
 """The settings of `risk` that size a trade or guard against faults. The others are limits, and are off by default."""
 
 
-class Conditions(Struct, frozen=True):
+class FrictionSetup(Struct, frozen=True):
     """The setup of one backtest in the analysis of frictions: the book, and whether funding, spreads and commands
     apply.
     """
@@ -48,18 +48,18 @@ def votes_are_strategy(book: Book) -> bool:
     return bool(book.asked) and book.strategy.rule in ("none", "portfolio_vote")
 
 
-def _without_lots(given: Conditions) -> Conditions:
+def _without_lots(given: FrictionSetup) -> FrictionSetup:
     listed = given.book.instruments
     divisible = tuple(replace(x, lot_size=min(x.lot_size, FINEST_LOT), min_notional=Decimal(0)) for x in listed)
     return replace(given, book=replace(given.book, instruments=divisible))
 
 
-def _without_fees(given: Conditions) -> Conditions:
+def _without_fees(given: FrictionSetup) -> FrictionSetup:
     venue = replace(_free_of(given.book.venue, *Fees.__struct_fields__), interest={})
     return replace(given, book=replace(given.book, venue=venue), pays_funding=False)
 
 
-def _without_spread(given: Conditions) -> Conditions:
+def _without_spread(given: FrictionSetup) -> FrictionSetup:
     venue = replace(_free_of(given.book.venue, "spread_bps"), slippage_bps=0.0, stop_overrun_pct=0.0)
     listed = tuple(replace(each, tick_size=None, tick_size_before={}) for each in given.book.instruments)
     return replace(given, book=replace(given.book, venue=venue, instruments=listed), pays_quoted_spread=False)
@@ -72,12 +72,12 @@ def _free_of(venue: VenueSettings, *costs: str) -> VenueSettings:
     return replace(free(venue), fees={name: free(each) for name, each in venue.fees.items()})
 
 
-def _without_delay(given: Conditions) -> Conditions:
+def _without_delay(given: FrictionSetup) -> FrictionSetup:
     book, execution = given.book, replace(given.book.execution, at="same_close", style="market")
     return replace(given, book=replace(book, execution=execution, venue=replace(book.venue, latency_ms=0)))
 
 
-def _without_limits(given: Conditions) -> Conditions:
+def _without_limits(given: FrictionSetup) -> FrictionSetup:
     book = given.book
     unlimited = replace(
         book,
@@ -90,12 +90,12 @@ def _without_limits(given: Conditions) -> Conditions:
     return replace(given, book=unlimited, commands=given.commands - {RulesChanged})
 
 
-def _without_breakers(given: Conditions) -> Conditions:
+def _without_breakers(given: FrictionSetup) -> FrictionSetup:
     off = replace(given.book.breakers, responses={}, resets={}, **{row.setting: None for row in BREAKERS.values()})
     return replace(given, book=replace(given.book, breakers=off), commands=given.commands - HALTS)
 
 
-def _without_votes(given: Conditions) -> Conditions:
+def _without_votes(given: FrictionSetup) -> FrictionSetup:
     book = given.book
     if votes_are_strategy(book):
         return given
@@ -116,7 +116,7 @@ class Friction(NamedTuple):
 
     name: str
     label: str
-    remove: Callable[[Conditions], Conditions]
+    remove: Callable[[FrictionSetup], FrictionSetup]
 
 
 FRICTIONS = (
@@ -130,7 +130,7 @@ FRICTIONS = (
 )
 
 
-def chain_to(real: Conditions) -> list[Conditions]:
+def chain_to(real: FrictionSetup) -> list[FrictionSetup]:
     """Return the setups from a frictionless backtest to the `real` one, adding one of `FRICTIONS` at a time."""
     chain = [real]
     for friction in reversed(FRICTIONS):

@@ -15,7 +15,7 @@ from msgspec import Struct
 from quorum.archive.reader.files import Place
 from quorum.display.formats import signed
 from quorum.ledger.money import divide, multiply, subtract
-from quorum.replay.frictions.replays import Played, Replays
+from quorum.replay.frictions.replays import FrictionLog, Replays
 from quorum.replay.frictions.steps import FRICTIONS, chain_to, votes_are_strategy
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
@@ -98,7 +98,7 @@ def _row(step: str, label: str, before: Decimal, after: Decimal, cash: Decimal, 
     return FrictionRow(step, *in_percent(DECIMALS), change, after, (label, *figures))
 
 
-def _notes(book: Book, idea: Played) -> Iterator[str]:
+def _notes(book: Book, idea: FrictionLog) -> Iterator[str]:
     yield (
         "Without frictions, the strategy trades for free at the close that gave its signal, with its own sizes and"
         " stops. Each row adds one friction to those above it, and includes compounding and changed trades; in another"

@@ -22,7 +22,7 @@ from quorum.replay.synthetic import news_schedule
 from quorum.replay.synthetic.random_bars import (
     PRICE_DECIMALS,
     VOLUME_DECIMALS,
-    Bars,
+    BarColumns,
     Floats,
     Mask,
     bars_table,
@@ -89,7 +89,7 @@ def _by_file(scenario: Scenario, index: int) -> Iterator[tuple[str, pa.Table]]:
                     yield kind, seen
 
 
-def _tables(scenario: Scenario, index: int, day: int, bars: Bars) -> Iterator[tuple[str, pa.Table]]:
+def _tables(scenario: Scenario, index: int, day: int, bars: BarColumns) -> Iterator[tuple[str, pa.Table]]:
     instrument = scenario.instruments[index]
     if scenario.ticks:
         trades, quotes = trades_and_quotes(bars, instrument, scenario.rng(TICKS, index, day))
@@ -101,7 +101,7 @@ def _tables(scenario: Scenario, index: int, day: int, bars: Bars) -> Iterator[tu
     yield "tweets", news_schedule.tweets(scenario, index, day)
 
 
-def daily_bars(scenario: Scenario, index: int) -> Iterator[Bars]:
+def daily_bars(scenario: Scenario, index: int) -> Iterator[BarColumns]:
     """Generate the one-minute bars of an instrument, one day at a time."""
     level = open_price = FIRST_PRICES.get(base_of(scenario.instruments[index]), OTHER_FIRST_PRICE)
     for day in range(scenario.days):
@@ -116,11 +116,11 @@ def daily_bars(scenario: Scenario, index: int) -> Iterator[Bars]:
         yield bars
 
 
-def joined(bars: Bars, bar_min: int) -> Bars:
+def joined(bars: BarColumns, bar_min: int) -> BarColumns:
     """Join one-minute bars into bars of `bar_min` minutes."""
     bar_ns = bar_min * NS_PER_MIN
     closed_at, first, count = np.unique(-(-bars.closed_at // bar_ns) * bar_ns, return_index=True, return_counts=True)
-    return Bars(
+    return BarColumns(
         closed_at=closed_at,
         open=bars.open[first],
         high=np.maximum.reduceat(bars.high, first),
@@ -162,7 +162,7 @@ SPREAD_STEPS = 3
 """Maximum distance of a quote from the last trade, in price steps."""
 
 
-def trades_and_quotes(bars: Bars, key: str, rng: np.random.Generator) -> tuple[pa.Table, pa.Table]:
+def trades_and_quotes(bars: BarColumns, key: str, rng: np.random.Generator) -> tuple[pa.Table, pa.Table]:
     """Return trades from which each bar could have been built, and a quote 1 ms after each, in archive columns."""
     n = len(bars.closed_at)
     shape = (n, TRADES_PER_BAR)
@@ -194,7 +194,7 @@ def trades_and_quotes(bars: Bars, key: str, rng: np.random.Generator) -> tuple[p
     )
 
 
-def _path(bars: Bars, noise: Floats) -> Floats:
+def _path(bars: BarColumns, noise: Floats) -> Floats:
     """Return prices that lead from open to close and stay within the bar's range."""
     way = np.arange(TRADES_PER_BAR) / (TRADES_PER_BAR - 1)
     line = bars.open[:, None] + (bars.close - bars.open)[:, None] * way

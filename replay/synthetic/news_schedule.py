@@ -11,7 +11,7 @@ from quorum.archive.layout import SCHEMAS
 from quorum.replay.synthetic import stories
 from quorum.replay.synthetic.random_bars import Floats
 from quorum.replay.synthetic.scenario import MINUTES, PRESS, Scenario, day_start_ns
-from quorum.replay.synthetic.stories import Message
+from quorum.replay.synthetic.stories import InventedText
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 
 TRUE_SHARE, CONTRARY_SHARE = 0.55, 0.2
@@ -41,7 +41,7 @@ class Text(NamedTuple):
     """A text and the time of its post."""
 
     minute: float
-    message: Message
+    message: InventedText
     followers: int = 0
     retweets: int = 0
 
@@ -109,7 +109,7 @@ def _chatter(rng: np.random.Generator, base: str) -> Text:
     return _post(rng, rng.random() * MINUTES, stories.chatter(rng, base, tone))
 
 
-def _post(rng: np.random.Generator, minute: float, message: Message) -> Text:
+def _post(rng: np.random.Generator, minute: float, message: InventedText) -> Text:
     return Text(minute, message, followers=100 + int(rng.random() * 5_000), retweets=int(rng.random() * 50))
 
 

@@ -36,7 +36,7 @@ BLOCK_BARS = 250_000
 """Bars per block. Each block has its own generator, so this size is part of the walk's definition."""
 
 
-class Bars(NamedTuple):
+class BarColumns(NamedTuple):
     """Consecutive bars as columns of equal length."""
 
     closed_at: Ints
@@ -74,13 +74,13 @@ def to_price(values: Floats) -> Floats:
 
 def bars_through(
     levels: Floats, open_price: float, closed_at: Ints, rng: np.random.Generator, reach: float = VOLATILITY
-) -> Bars:
+) -> BarColumns:
     """Build bars that close at `levels`. Highs and lows extend up to the fraction `reach` beyond the body."""
     n = len(levels)
     close = to_price(levels)
     open_ = np.concatenate(([open_price], close[:-1]))
     up, down, size = 1.0 + reach * rng.random(n), 1.0 - reach * rng.random(n), rng.random(n)
-    return Bars(
+    return BarColumns(
         closed_at=closed_at,
         open=open_,
         high=to_price(np.maximum(open_, close) * up),
@@ -90,7 +90,7 @@ def bars_through(
     )
 
 
-def walk(bars: int, seed: int) -> Iterator[Bars]:
+def walk(bars: int, seed: int) -> Iterator[BarColumns]:
     """Yield a random walk of `bars` one-minute bars, in blocks of at most `BLOCK_BARS`.
 
     Prices are multiples of 0.01 and at least 0.01; volumes are multiples of 0.001. Raises ValueError if `bars` is not
@@ -108,9 +108,9 @@ def walk(bars: int, seed: int) -> Iterator[Bars]:
         level, open_price = float(levels[-1]), float(block.close[-1])
 
 
-def rows_of(bars: Bars, rows: slice | Mask) -> Bars:
+def rows_of(bars: BarColumns, rows: slice | Mask) -> BarColumns:
     """Return the selected rows."""
-    return Bars._make(column[rows] for column in bars)
+    return BarColumns._make(column[rows] for column in bars)
 
 
 def market_table(kind: str, key: str, numbers: Ints, at: Ints, values: Mapping[str, object]) -> pa.Table:
@@ -120,7 +120,7 @@ def market_table(kind: str, key: str, numbers: Ints, at: Ints, values: Mapping[s
     return pa.table(columns, schema=SCHEMAS[kind])
 
 
-def bars_table(bars: Bars, key: str, bar_min: int = 1) -> pa.Table:
+def bars_table(bars: BarColumns, key: str, bar_min: int = 1) -> pa.Table:
     """Return bars as a table in archive columns."""
     lengths = np.full(len(bars.closed_at), bar_min * NS_PER_MIN)
     return market_table(

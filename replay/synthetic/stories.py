@@ -114,7 +114,7 @@ _FAKE = (
 _BY_TONE = {1: _GOOD, -1: _BAD, 0: _DULL}
 
 
-class Message(NamedTuple):
+class InventedText(NamedTuple):
     """A text and its source."""
 
     source: str
@@ -126,30 +126,30 @@ def asset_name(base: str) -> str:
     return ASSETS.get(base, base)
 
 
-def headline(rng: np.random.Generator, base: str, tone: int) -> Message:
+def headline(rng: np.random.Generator, base: str, tone: int) -> InventedText:
     """Write a headline with a good (1), bad (-1) or neutral (0) tone."""
     what, tail = _BY_TONE[tone]
     text = f"{_one(rng, what)}: {_one(rng, tail)}".format(house=_one(rng, HOUSES), asset=asset_name(base))
-    return Message(_one(rng, WIRES), text[0].upper() + text[1:])
+    return InventedText(_one(rng, WIRES), text[0].upper() + text[1:])
 
 
-def chatter(rng: np.random.Generator, base: str, tone: int) -> Message:
+def chatter(rng: np.random.Generator, base: str, tone: int) -> InventedText:
     """Invent a trader's post for a synthetic market, with a bullish, bearish or neutral tone."""
-    return Message(f"synthetic_trader_{int(rng.random() * 40):02d}", headline(rng, base, tone).text)
+    return InventedText(f"synthetic_trader_{int(rng.random() * 40):02d}", headline(rng, base, tone).text)
 
 
-def aftermath(rng: np.random.Generator, base: str, tone: int) -> Message:
+def aftermath(rng: np.random.Generator, base: str, tone: int) -> InventedText:
     """Write a post about a price move that has happened."""
     what, *tails = _AFTERMATH[tone]
     text = f"{what}, {_one(rng, tuple(tails))}".format(house=_one(rng, HOUSES), asset=asset_name(base))
-    return Message(f"synthetic_trader_{int(rng.random() * 40):02d}", text)
+    return InventedText(f"synthetic_trader_{int(rng.random() * 40):02d}", text)
 
 
-def fake(rng: np.random.Generator, base: str) -> Message:
+def fake(rng: np.random.Generator, base: str) -> InventedText:
     """Write a bot's post: alarmist, negative and untrue."""
     what, tail = _FAKE
     text = f"{_one(rng, what)}, {_one(rng, tail)}".format(house=_one(rng, HOUSES), asset=asset_name(base))
-    return Message(f"synthetic_bot_{int(rng.random() * 400):03d}", text)
+    return InventedText(f"synthetic_bot_{int(rng.random() * 400):03d}", text)
 
 
 def _one(rng: np.random.Generator, choices: tuple[str, ...]) -> str:

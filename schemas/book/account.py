@@ -49,7 +49,7 @@ class IbContract(Section, frozen=True, kw_only=True):
         }
 
 
-class Account(Section, frozen=True, kw_only=True):
+class AccountSettings(Section, frozen=True, kw_only=True):
     """An account at an exchange or a broker, and the hard limits on what may be sent to it.
 
     The executor, which is the process that sends orders to the venue, enforces these limits independently of the
@@ -96,7 +96,7 @@ class Account(Section, frozen=True, kw_only=True):
         """Whether trades at the open or the close use the exchange's auctions. The default is yes, except at Alpaca."""
         return self.exchange != "alpaca" if self.auctions is None else self.auctions
 
-    def tightened(self, other: Account) -> Account:
+    def tightened(self, other: AccountSettings) -> AccountSettings:
         """Return this account with the lower of both accounts' limits."""
         limits = (name for name in self.__struct_fields__ if name.startswith("max_"))
         return replace(self, **{name: min(getattr(self, name), getattr(other, name)) for name in limits})

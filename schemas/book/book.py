@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Meta
 
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.costs import Fees, Interest
@@ -51,7 +51,7 @@ from quorum.schemas.book.settings import (
 )
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.book.voters import ModelSettings as ModelSettings  # noqa: PLC0414 # part of a book
-from quorum.schemas.currencies import Leg, conversion, money_of, pair_of
+from quorum.schemas.currencies import ConversionStep, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
@@ -387,7 +387,7 @@ class Book(Section, frozen=True, kw_only=True):
     operators: dict[Annotated[str, Meta(min_length=1, max_length=64)], str] = {}
     """Public keys (`ssh-ed25519 ...`) of the people who may send commands to the running book, by name. `quorum ops
     key` prints yours. If empty, the book accepts commands from anyone who can write to the topic `control`."""
-    accounts: dict[str, Account] = {}
+    accounts: dict[str, AccountSettings] = {}
     """Accounts at exchanges or brokers, by venue. The venue is the part of an instrument's id after the `@`. If empty,
     the book trades on paper."""
 
@@ -431,7 +431,7 @@ class Book(Section, frozen=True, kw_only=True):
         return any(instrument.member for instrument in self.instruments)
 
     @property
-    def conversions(self) -> dict[str, tuple[Leg, ...]]:
+    def conversions(self) -> dict[str, tuple[ConversionStep, ...]]:
         """For each foreign currency of the instruments, the one or two currency pairs that convert it to the book's.
 
         The tuple is empty if the book lists no such pairs. A pair that is listed only for its prices is preferred to

@@ -9,7 +9,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, convert, structs
 
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Length, Name
 
 MAX_SOURCE_CHARS = 50_000
@@ -26,7 +26,7 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     """Name of the file, without its folder."""
     sha256: Name
     source: Annotated[str, Meta(extra={"length": Length(0, MAX_SOURCE_CHARS, lines=True)})]
-    files: tuple[Weights, ...] | None = None
+    files: tuple[ModelFile, ...] | None = None
     """The files that its `@columns` names; None if it loads no model."""
 
     def __post_init__(self) -> None:

@@ -15,7 +15,7 @@ from msgspec import inspect
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Range
 from quorum.schemas.jsonschema import Docs, Schema, field_doc, given, object_schema
 from quorum.schemas.prompts import Prompt
@@ -25,7 +25,7 @@ _TEXT: Schema = {"type": "string"}
 _FILES: dict[type, Schema] = {
     Code: _TEXT,
     Prompt: {"type": ["string", "object"]},
-    Weights: {"type": ["string", "object"]},
+    ModelFile: {"type": ["string", "object"]},
 }
 """Settings that name a file. A prompt may also be written out, and weights may be given as `path` and `sha256`."""
 _SCALARS: dict[type[inspect.Type], Schema] = {

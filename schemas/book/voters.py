@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.settings import Amount, Count, Delay, Section, within
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Note
 from quorum.schemas.voter_inputs import INPUTS, Input, is_given
 
@@ -111,11 +111,11 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     max_steps: Annotated[int, within(1, 1_000)] | None = None
     """Maximum number of tool calls for one question. The same limit applies to model calls. Null means 100 for an agent
     and 5 for a hosted model."""
-    weights: Weights | None = None
+    weights: ModelFile | None = None
     """For kind `local`: the GGUF file with the model's weights, relative to the book."""
 
     @property
-    def file(self) -> Code | Weights | None:
+    def file(self) -> Code | ModelFile | None:
         """The Python file or the model weights file that the voter runs from; None if it has neither."""
         return self.code or self.weights
 

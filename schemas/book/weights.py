@@ -17,7 +17,7 @@ class Trained(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Time of the last outcome that training used; 0 if it used none with a date."""
 
 
-class Weights(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+class ModelFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The path and SHA-256 of a model file: a local voter's GGUF weights, or a file that a `@columns` strategy loads.
 
     In a book's YAML file, you write only the path, relative to the YAML file.

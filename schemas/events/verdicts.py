@@ -224,7 +224,7 @@ class Brief(Record, frozen=True, kw_only=True):
             yield part
 
 
-class Question(Event, frozen=True, kw_only=True):
+class QuestionEvent(Event, frozen=True, kw_only=True):
     """The base class of `QuestionAsked` and `VerdictRequested`: a prompt for the models, with its deadline."""
 
     question: Name
@@ -257,7 +257,7 @@ class Question(Event, frozen=True, kw_only=True):
 _PLACES = frozenset(map(str, range(1, MAX_ITEMS)))
 
 
-class VerdictRequested(Question, frozen=True, kw_only=True):
+class VerdictRequested(QuestionEvent, frozen=True, kw_only=True):
     """A `QuestionAsked` as one of its models receives it. It is derived from that event, and never logged itself."""
 
     model: Name
@@ -269,13 +269,13 @@ class VerdictRequested(Question, frozen=True, kw_only=True):
     def origin(self) -> tuple[str, int]:
         """The id of the `QuestionAsked` behind this request, and this model's index in its `models`.
 
-        A `Response` to this request carries them as `cause` and `place`.
+        A `ModelEvent` to this request carries them as `cause` and `place`.
         """
         asked, _, place = self.id.rpartition("/")
         return (asked, int(place)) if asked and place in _PLACES else (self.id, 0)
 
 
-class QuestionAsked(Question, frozen=True, kw_only=True):
+class QuestionAsked(QuestionEvent, frozen=True, kw_only=True):
     """The book asks its models whether to buy, sell or hold.
 
     Each model gets a request of its own. The first model's request has this event's id, and the ids of the others
@@ -325,7 +325,7 @@ def requests_of(questions: Iterable[QuestionAsked]) -> dict[str, VerdictRequeste
     return {request.id: request for asked in questions for request in asked.requests()}
 
 
-class Response(Event, frozen=True, kw_only=True):
+class ModelEvent(Event, frozen=True, kw_only=True):
     """The base class of one model's events about a question, such as its verdict. `cause` is the `QuestionAsked`."""
 
     place: Count = 0
@@ -342,7 +342,7 @@ class Response(Event, frozen=True, kw_only=True):
         return f"{self.cause}/{self.place}" if self.place else self.cause
 
 
-class VerdictGiven(Response, frozen=True, kw_only=True):
+class VerdictGiven(ModelEvent, frozen=True, kw_only=True):
     """A model gave a valid answer (a verdict) to a question. `cause` is the `QuestionAsked`."""
 
     question: Name
@@ -402,7 +402,7 @@ class VerdictGiven(Response, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
 
 
-class VerdictFailed(Response, frozen=True, kw_only=True):
+class VerdictFailed(ModelEvent, frozen=True, kw_only=True):
     """A model gave no usable answer to a question. Its vote is recorded as a HOLD with the reason for the failure."""
 
     question: Name
@@ -439,7 +439,7 @@ class VerdictFailed(Response, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
 
 
-class ModelCallStarted(Response, frozen=True, kw_only=True):
+class ModelCallStarted(ModelEvent, frozen=True, kw_only=True):
     """A model is about to be called. Until the call ends, its worst-case cost counts against the budget."""
 
     model: Name
@@ -505,7 +505,7 @@ class ModelCallEnded(Event, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
 
 
-class ToolCalled(Response, frozen=True, kw_only=True):
+class ToolCalled(ModelEvent, frozen=True, kw_only=True):
     """A voter took a step toward its answer that cost no money.
 
     It called a tool, received a recorded model reply, or made a request that was refused.

@@ -19,11 +19,11 @@ from quorum.schemas.events.control import BookChangeRequested, RulesChanged
 from quorum.schemas.topics import CONTROL, PROGRESS
 from quorum.streams.hosting.process import Process
 from quorum.streams.supervisor.monitoring.pages import LOCAL
-from quorum.streams.transports.embedded.archiver import Archiver
-from quorum.streams.transports.embedded.executor import VenueExecutor
-from quorum.streams.transports.embedded.host import Host
+from quorum.streams.transports.embedded.archiver import EmbeddedArchiver
+from quorum.streams.transports.embedded.executor import EmbeddedVenueExecutor
+from quorum.streams.transports.embedded.host import EmbeddedHost
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.worker import Worker
+from quorum.streams.transports.embedded.worker import EmbeddedWorker
 from quorum.streams.workers.executor.live_executor import outage_during, require_safe
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
@@ -60,15 +60,15 @@ class EmbeddedProcess(Process):
         if "://" in lake and not lake.startswith(S3_PREFIX):
             raise QuorumError(f"--lake {lake}: give a folder or s3://BUCKET/PREFIX")
         place = lake and open_store(lake if lake.startswith(S3_PREFIX) else str(Path(lake).resolve())).where
-        self.parts["archiver"] = partial(Archiver, self.event_log, self._clock, place)
+        self.parts["archiver"] = partial(EmbeddedArchiver, self.event_log, self._clock, place)
 
     def add_alerts(self, path: Path) -> None:
         """Add the parts that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
-        from quorum.streams.transports.embedded.alerter import Alerter
+        from quorum.streams.transports.embedded.alerter import EmbeddedAlerter
         from quorum.streams.workers.alerts.alerting import Sentinel
 
         dispatch = self.dispatch_of(path)
-        self.parts["alerts"] = lambda: Alerter(self.event_log, dispatch)
+        self.parts["alerts"] = lambda: EmbeddedAlerter(self.event_log, dispatch)
         self.parts["sentinel"] = lambda: Sentinel(self.event_log.where, lambda: self._store.failure, dispatch, "disk")
 
     def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
@@ -81,13 +81,13 @@ class EmbeddedProcess(Process):
         venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, self._clock)))
         check = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))  # it has to pass only once
         outage_during(check)
-        executor = partial(VenueExecutor, self.event_log, book, name, venue, self.health, self._clock, check)
+        executor = partial(EmbeddedVenueExecutor, self.event_log, book, name, venue, self.health, self._clock, check)
         self.parts[f"executor {name}"] = executor
 
     def run(self, *prepare: Callable[[], None], display: AbstractContextManager[object]) -> None:
         """Start the desk, call `prepare`, and run the parts within `display` until a signal comes."""
         with self.serving() as stopping, nullcontext() if self.past else self._store.owned():
-            worker = Worker(self.event_log, self.registry, self.health, self._clock)
+            worker = EmbeddedWorker(self.event_log, self.registry, self.health, self._clock)
             with worker.deciding(stopping):
                 for step in prepare:
                     step()
@@ -104,7 +104,7 @@ def take_waiting_changes(event_log: EmbeddedLog) -> None:
     store = event_log.store
     rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
     if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:
-        host = Host(event_log)
+        host = EmbeddedHost(event_log)
         host.recover()
         while store.fact("inputs_read") < waiting[-1]:
             host.turn()

@@ -20,7 +20,7 @@ from quorum.streams.supervisor import shutdown
 from quorum.streams.supervisor.monitoring import logs
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.pages import serve
-from quorum.streams.supervisor.restart_loop import Part
+from quorum.streams.supervisor.restart_loop import WorkerPart
 from quorum.streams.workers.sequencer.registry import Registry
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Process:
         self._secrets = [value for variable, value in VARIABLES.items() if _SECRET.fullmatch(variable)]
         self.hide(secrets)
         self.health, self.registry, self.opened = Health(name), Registry(event_log), ExitStack()
-        self.parts: dict[str, Callable[[], Part]] = {}
+        self.parts: dict[str, Callable[[], WorkerPart]] = {}
         """Factories of the parts to run besides the roles, by name."""
         self.past: EventLog | None = event_log
         """The log, or None if it did not exist at the start."""
@@ -81,13 +81,13 @@ class Process:
         from quorum.connectors.store.protocol import place_of
         from quorum.storage.warm_up_bars import histories
         from quorum.storage.warm_up_events import LiveHistory
-        from quorum.streams.ops.warmup import WarmUp
+        from quorum.streams.ops.warmup import WarmUpSender
 
         def read() -> Iterator[HistoryGiven]:
             for book in books:
                 yield from histories(place_of(archive), book, time.time_ns(), getuser(), LiveHistory)
 
-        self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
+        self.parts["warm-up"] = lambda: WarmUpSender(self.event_log, read)
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
         """Add the feeds of the books, which also warm them up."""

@@ -23,7 +23,7 @@ from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.hosting.recovery import starts_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
-from quorum.streams.supervisor.restart_loop import Part, Threads
+from quorum.streams.supervisor.restart_loop import Threads, WorkerPart
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka import admin, topic_check
 from quorum.streams.transports.kafka.access_errors import await_rights
@@ -87,7 +87,7 @@ class Service(Process):
         from loky import cpu_count
 
         from quorum.streams.hosting.worker_process import Worker, run_roles, spread, useful_processes
-        from quorum.streams.supervisor.child_processes import Child, Job
+        from quorum.streams.supervisor.child_processes import Child, ChildJob
 
         admin.create_topics(self.kafka)
         if not books:  # or else `starts` has decided
@@ -104,7 +104,7 @@ class Service(Process):
             options: dict[str, Any] = {"start": start, "may_idle": any(suffix for _, suffix in children)}
             for group, suffix in children:
                 work = partial(run_roles, self.kafka, group, name=self.worker and self.worker + suffix, **options)
-                job = Job(work, self._name, self._secrets, has_metrics=bool(self._address[0]))
+                job = ChildJob(work, self._name, self._secrets, has_metrics=bool(self._address[0]))
                 self.parts[group[0] + suffix] = partial(Child, group[0] + suffix, job, self.health)
             options |= {"name": self.worker, "extra_roles": self.parts}
             freeze()  # a full collection of all modules would stop every role for over 100 ms
@@ -186,7 +186,7 @@ class Service(Process):
 
         await_kafka = cache(partial(wait_until, try_kafka, inf))
 
-        def deliver_when_ready() -> Part:
+        def deliver_when_ready() -> WorkerPart:
             await_kafka()
             return deliver()
 

@@ -9,7 +9,7 @@ from decimal import Decimal
 import msgspec
 
 from quorum.ledger.money import add, subtract, total
-from quorum.reports.projection import Mark, Projection
+from quorum.reports.projection import EquityPoint, Projection
 from quorum.reports.state import AccountKind, Money, State, Status, kind_of_money, price_state
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.settings import MarkMinutes
@@ -154,7 +154,7 @@ class BookView(msgspec.Struct, kw_only=True):
             if settings.cash is not None:
                 self.capital[event.seq] = settings.cash
             if event.seq == 1 and settings.cash is not None and self.projection.mark is None:
-                self.projection.mark = Mark(event.observed_at, settings.cash, Decimal(0), event.seq)
+                self.projection.mark = EquityPoint(event.observed_at, settings.cash, Decimal(0), event.seq)
         if event.seq == 1:
             self.begun_at = event.observed_at
 
@@ -328,10 +328,10 @@ class BookView(msgspec.Struct, kw_only=True):
         return reasons
 
     @property
-    def mark(self) -> Mark | None:
+    def mark(self) -> EquityPoint | None:
         """Return equity and profit at the desk's latest prices, or else the last equity sample; None without either."""
         value = self.valuation
-        return Mark(self.entry_at, value.equity, value.profit) if value else self.projection.mark
+        return EquityPoint(self.entry_at, value.equity, value.profit) if value else self.projection.mark
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return the profit since midnight UTC.

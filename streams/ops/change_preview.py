@@ -10,7 +10,7 @@ from quorum.agents.running import outstanding_in, withdrawable_from
 from quorum.agents.settings import continued, strategy_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.strategy import rebalances
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import live
@@ -91,9 +91,9 @@ def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: 
 
 
 def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
-    before, new = desk.book, Host(continued(desk, after), live(after.code))
+    before, new = desk.book, CodeHost(continued(desk, after), live(after.code))
     try:
-        old = Host(desk, live(after.code)).strategy
+        old = CodeHost(desk, live(after.code)).strategy
     except BookError:
         old = None
     is_replaced = strategy_of(before) != strategy_of(after)
@@ -113,13 +113,13 @@ def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
             yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
     warm = set(old.inputs.graph.keys if old and before.features.bar_s == after.features.bar_s else ())
     stays_warm = new.strategy is None or warm.issuperset(new.strategy.inputs.graph.keys)
-    cold = (bars for name, bars in new.bars_needed().items() if not (stays_warm and name in desk.holdings))
+    cold = (bars for name, bars in new.bars_needed().items() if not (stays_warm and name in desk.instruments))
     if needed := max(cold, default=0):
         yield (
             f"  the rule may need about {needed:,} more bars, and gives no signal to enter or exit where they are"
             " missing; `quorum live --warm-up` skips the wait"
         )
-    if "rule" in desk.breakers.constraints:
+    if "rule" in desk.breakers.restrictions:
         yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
 
 

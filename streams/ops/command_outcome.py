@@ -39,7 +39,7 @@ UNPROCESSED_KILL = (
 )
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class CommandOutcome(msgspec.Struct, frozen=True):
     """Progress of a command."""
 
     seq: int = 0
@@ -64,7 +64,7 @@ class Outcome(msgspec.Struct, frozen=True):
     blocked: str = ""
     """What keeps sequencers from reading the command, and the remedy."""
 
-    def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
+    def with_decisions(self, event: Command, decisions: Iterable[Event]) -> CommandOutcome:
         """Return this outcome with the risk decisions on a manual trade or a confirmation added.
 
         A reversal has two decisions: one on closing the old position and one on opening the new one.

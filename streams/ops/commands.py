@@ -30,7 +30,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import BOOKS, EXECUTORS, FILL_TOPICS, ORDERS, PROGRESS, TOPIC_OF
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import BookView
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.command_signing import signed
 from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
 
@@ -45,7 +45,7 @@ ALERTS, DECISIONS = TOPIC_OF[AlertRaised], TOPIC_OF[TradeRejected]
 FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
 
 
-def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool = True) -> Outcome:
+def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool = True) -> CommandOutcome:
     """Sign a command for the book `unsigned.key`, send it, and wait up to `wait_s` seconds for its effect.
 
     A sent command remains valid after the wait: a sequencer that starts later reads it. With `sign=False`, no key on
@@ -60,19 +60,19 @@ def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool
     return wait_for_effect(event_log, event, outcome.seq, until) if outcome.seq else outcome
 
 
-def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float) -> Outcome:
+def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float) -> CommandOutcome:
     """Follow the book until the command, its journal record `seq`, has taken effect or the time is up."""
     try:
         return _follow(event_log, event, seq, until)
     except event_log.errors as error:  # to the caller, that would mean that nothing was sent
-        return Outcome(seq=seq, unknown=str(error))
+        return CommandOutcome(seq=seq, unknown=str(error))
 
 
-def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Outcome:
+def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> CommandOutcome:
     with event_log.watcher(FOLLOWED) as watcher:
         while True:
             view = watcher.overview.books.get(event.key) or BookView(book=event.key)
-            outcome = Outcome(seq=seq, taken_seq=view.seq or 0, stopped=view.stopped)
+            outcome = CommandOutcome(seq=seq, taken_seq=view.seq or 0, stopped=view.stopped)
             if outcome.is_processed and isinstance(event, KillSwitchPulled):
                 outcome = _after_kill(event_log, view, event, outcome)
             elif outcome.is_processed and isinstance(event, WriteOffRequested):
@@ -89,7 +89,9 @@ def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Outc
         return msgspec.structs.replace(outcome, obstacles=obstacles if outcome.left else ())
 
 
-def _with_rejection(event_log: EventLog, watcher: Watcher, event: Command, outcome: Outcome, until: float) -> Outcome:
+def _with_rejection(
+    event_log: EventLog, watcher: Watcher, event: Command, outcome: CommandOutcome, until: float
+) -> CommandOutcome:
     """Wait for the answers to a trade's orders, and add a rejection. It refuses a trade that has no other order."""
     view, approvals = watcher.overview.books[event.key], {each.id for each in _decisions(event_log, event, outcome)}
     emitted = emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.taken_seq)
@@ -102,7 +104,7 @@ def _with_rejection(event_log: EventLog, watcher: Watcher, event: Command, outco
     return msgspec.structs.replace(outcome, decided=text, refused=text if len(orders) == 1 else "")
 
 
-def _answered(event_log: EventLog, event: Command, outcome: Outcome) -> Outcome:
+def _answered(event_log: EventLog, event: Command, outcome: CommandOutcome) -> CommandOutcome:
     """Add the desk's answer to the outcome of a command that it has processed."""
     refused = _desk_refusal(event_log, event, outcome.seq)
     if refused or not isinstance(event, TradeRequested | TradeConfirmed):
@@ -112,7 +114,7 @@ def _answered(event_log: EventLog, event: Command, outcome: Outcome) -> Outcome:
     return outcome.with_decisions(event, _decisions(event_log, event, outcome))
 
 
-def _decisions(event_log: EventLog, event: Command, outcome: Outcome) -> list[Event]:
+def _decisions(event_log: EventLog, event: Command, outcome: CommandOutcome) -> list[Event]:
     """Return risk's decisions so far on the trade that a command has requested or confirmed."""
     since = list(emitted_at(event_log, DECISIONS, event.key, outcome.seq, outcome.taken_seq))
     if not isinstance(event, TradeConfirmed):
@@ -161,7 +163,7 @@ def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     return (*held, *named)
 
 
-def _after_kill(event_log: EventLog, view: BookView, kill: KillSwitchPulled, outcome: Outcome) -> Outcome:
+def _after_kill(event_log: EventLog, view: BookView, kill: KillSwitchPulled, outcome: CommandOutcome) -> CommandOutcome:
     """Add what a kill has left in the book and at its venues. Only a look at a venue since then rules anything out."""
     alerts = _answers(event_log, AlertRaised, kill, outcome.seq)  # a repeat of the command has a later time
     killed_at, in_book = min(each.occurred_at for each in (kill, *alerts)), _remaining(event_log, view)

@@ -24,7 +24,7 @@ from quorum.schemas.events.market import BarClosed
 from quorum.storage.warm_up_events import LiveHistory, bar_tables, end_of
 
 if TYPE_CHECKING:
-    from quorum.connectors.feeds.exchange import Past
+    from quorum.connectors.feeds.exchange import FetchedPast
 
 MAX_FETCHED_BARS = 100_000
 """Most bars that are fetched of one instrument. A rule that needs more goes on warming up on live bars."""
@@ -80,15 +80,15 @@ def history_ends(histories: Iterable[HistoryGiven]) -> dict[Stream, Newest]:
     return ends
 
 
-def _fetch(book: Book, feeds: Mapping[str, Kind], now: int, count: int) -> dict[str, Past]:
+def _fetch(book: Book, feeds: Mapping[str, Kind], now: int, count: int) -> dict[str, FetchedPast]:
     """Check each exchange feed, and return up to `count` bars of each instrument from the first feed that has any."""
-    pasts: dict[str, Past] = {}
+    pasts: dict[str, FetchedPast] = {}
     for name, settings in feeds.items():
         if isinstance(settings, ExchangeFeed):
-            from quorum.connectors.feeds.exchange import Exchange  # noqa: PLC0415 - other feeds need no ccxt
+            from quorum.connectors.feeds.exchange import CcxtFeed  # noqa: PLC0415 - other feeds need no ccxt
 
             wanted = [instrument for instrument in book.instruments if instrument.id not in pasts]
-            found, warnings = asyncio.run(Exchange(name, settings).prepare(wanted, book.features.bar_s, now, count))
+            found, warnings = asyncio.run(CcxtFeed(name, settings).prepare(wanted, book.features.bar_s, now, count))
             pasts |= found
             for warning in warnings:
                 log.warning(warning)

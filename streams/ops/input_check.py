@@ -31,7 +31,7 @@ from quorum.storage.rundir import RunDir
 from quorum.storage.unjournaled import Unjournaled
 from quorum.streams.event_log import BookLog
 from quorum.streams.pace import BEHIND_NS
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.deletions import deletion_alert
 from quorum.streams.workers.sequencer.intake import ADDRESSED, Intake, head_of
 
@@ -101,7 +101,7 @@ class _Check:
         self._intake.deployment = journal.deployment
         self._newest: dict[tuple[str, int], tuple[int, int]] = {}
         """By partition, the entry number and the offset of the newest record that is in the journal."""
-        self._absent: list[tuple[Record, Event, bool]] = []
+        self._absent: list[tuple[RawRecord, Event, bool]] = []
         """The records that the journal lacks, each with its event, and whether a sequencer must have refused it."""
 
         # An embedded log gives the letters of paper fills no real position. A repeat's letter excuses no original.
@@ -112,7 +112,7 @@ class _Check:
                 if reason_class(letter.reason) != DUPLICATE:
                     self._refused.add(sha256(letter.payload).digest())
 
-    def add(self, record: Record) -> None:
+    def add(self, record: RawRecord) -> None:
         """Keep a record for the result, unless it is in the journal or has a reason not to be."""
         try:
             event = decode(record.value or b"")
@@ -133,7 +133,7 @@ class _Check:
         if not (has_letter or is_too_early or refusal == DUPLICATE):
             self._absent.append((record, event, bool(refusal)))
 
-    def _expected_refusal(self, record: Record, event: Event) -> str:
+    def _expected_refusal(self, record: RawRecord, event: Event) -> str:
         """Return the class of reason for which a sequencer must refuse a record, or an empty string.
 
         The record's dead letter may have expired, or may not be archived yet.

@@ -85,7 +85,7 @@ class OrderTopic:
         return [*older, *islice(self._recent.values(), start, start + count - len(older))]
 
 
-class Follower(ABC):
+class TimelineFollower(ABC):
     """Keeps the timelines of live books up to date from their log.
 
     `poll` waits for new records and may run in any thread. `apply` adds them to the timelines and never waits.

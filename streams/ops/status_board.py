@@ -6,7 +6,7 @@ import msgspec
 
 from quorum.streams.ops.status import BookStatus
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.monitoring.metrics import Standing, show_standing
+from quorum.streams.supervisor.monitoring.metrics import BookGauges, show_standing
 
 
 class StatusBoard:
@@ -27,7 +27,7 @@ class StatusBoard:
             for each in status.holdings
             if each.stops
         }
-        show_standing(status.book, Standing(status.state, status.money, stops))
+        show_standing(status.book, BookGauges(status.state, status.money, stops))
         self._status = status
 
     def _why_not_ready(self) -> str:

@@ -33,7 +33,7 @@ from quorum.schemas.topics import (
     TOPIC_OF,
     TOPICS,
 )
-from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower
+from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, TimelineFollower
 from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
 from quorum.streams.transports.kafka.blocked_partitions import Blocked, TransactionWatch, about_blocked
 from quorum.streams.transports.kafka.cluster import Cluster, no_topic
@@ -41,7 +41,7 @@ from quorum.streams.transports.kafka.lag import bounds_of, current_places
 from quorum.streams.transports.kafka.reading import Reader, offset_at, read_back
 from quorum.streams.transports.kafka.records import entries_of, header_of, position_of, read_own, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, Position, places_of
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, SequencerCheckpoint, places_of
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
 """Minimum and maximum number of recent offsets read per partition.
@@ -186,7 +186,7 @@ def _reader(kafka: Kafka) -> Reader:
     return Reader(kafka, group="watcher", reset="earliest", finds_ends=True, follows=True)
 
 
-class KafkaFollower(Follower):
+class KafkaFollower(TimelineFollower):
     """Follows all books of a namespace."""
 
     def __init__(self, kafka: Kafka, history_s: float) -> None:
@@ -223,7 +223,7 @@ class KafkaFollower(Follower):
 
     # The window
 
-    def _starts(self) -> tuple[dict[Place, int], dict[int, Position]]:
+    def _starts(self) -> tuple[dict[Place, int], dict[int, SequencerCheckpoint]]:
         """Return the offset at which to begin each partition, and how far each shortened journal had come by then."""
         kafka, bounds = self._kafka, bounds_of(self._kafka, _PLACES)
         starts = {place: low for place, (low, _) in bounds.items()}
@@ -237,10 +237,10 @@ class KafkaFollower(Follower):
         skipped = {}
         for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
             positions = (position_of(each) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
-            skipped[n] = next(filter(None, positions), Position())
+            skipped[n] = next(filter(None, positions), SequencerCheckpoint())
         return starts, skipped
 
-    def _add_skipped_inputs(self, skipped: Mapping[int, Position]) -> None:
+    def _add_skipped_inputs(self, skipped: Mapping[int, SequencerCheckpoint]) -> None:
         """Queue the commands and the venue's answers that were journaled before the window, from their own topics."""
         inputs: dict[str, list[Event]] = defaultdict(list)
         for topic, n in current_places(self._kafka, (CONTROL, *FILL_TOPICS)) if skipped else ():
@@ -250,7 +250,7 @@ class KafkaFollower(Follower):
                     if event is None or not self.overview.trusts(topic, event):
                         continue
                     book = event.key if topic == CONTROL else event.book
-                    read = skipped.get(partition_of(book), Position()).offsets.get(topic, {}).get(str(n), 0)
+                    read = skipped.get(partition_of(book), SequencerCheckpoint()).offsets.get(topic, {}).get(str(n), 0)
                     if book in self._skipped and (message.offset() or 0) < read:
                         inputs[book].append(event)
                         self._add_original(event)

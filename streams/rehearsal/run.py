@@ -9,12 +9,12 @@ from contextlib import ExitStack
 
 from msgspec import structs
 
-from quorum.agents.consensus.chart import Chart
+from quorum.agents.consensus.chart import PromptCharts
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
 from quorum.replay.provenance import this_provenance
-from quorum.replay.settings import Progress, Settings
+from quorum.replay.settings import BacktestOptions, Progress
 from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
@@ -26,10 +26,10 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervisor.restart_loop import Part, Threads
+from quorum.streams.supervisor.restart_loop import Threads, WorkerPart
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.settings import FOREVER, Kafka, partition_of
-from quorum.streams.workers.gateway.gateway import Gateway
+from quorum.streams.workers.gateway.gateway import KafkaGateway
 
 END_S = 30.0
 
@@ -37,7 +37,7 @@ END_S = 30.0
 def rehearse(
     kafka: Kafka,
     book: Book,
-    settings: Settings,
+    settings: BacktestOptions,
     on_progress: Callable[[Progress], None],
     stopping: threading.Event,
 ) -> Exported:
@@ -49,13 +49,13 @@ def rehearse(
     if book.retrieves:
         raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
     strategy = RehearsalStrategy(book)
-    if {*strategy.host.series, *strategy.desk.derived(Chart).series}.difference(QUOTED):
+    if {*strategy.host.series, *strategy.desk.derived(PromptCharts).series}.difference(QUOTED):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
-        figures = strategy.desk.derived(Chart).figures
+        figures = strategy.desk.derived(PromptCharts).figures
         if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
@@ -70,9 +70,9 @@ def rehearse(
         sequencer = RehearsalSequencer(stage, strategy, source, on_progress=show)
         if settings.speed is not None:
             sequencer.pacer = WallPacer(settings.speed, lambda: None)
-        parts: dict[str, Part] = {
+        parts: dict[str, WorkerPart] = {
             "executor": RehearsalExecutor(stage, partition_of(book.name), book),
-            "gateway": Gateway(stage, [book], rehearsal=recorded),
+            "gateway": KafkaGateway(stage, [book], rehearsal=recorded),
             "desk": DeskPart(stage, "", [book]),
             "sequencer": sequencer,
         }
@@ -83,7 +83,7 @@ def rehearse(
         return exported
 
 
-def _run(parts: dict[str, Part], done: threading.Event, stopping: threading.Event) -> None:
+def _run(parts: dict[str, WorkerPart], done: threading.Event, stopping: threading.Event) -> None:
     """Run all parts until the archive is finished or one of them fails."""
     with Threads(END_S) as threads:
         for name, part in parts.items():

@@ -30,18 +30,18 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused
-from quorum.schemas.events.verdicts import QuestionAsked, Response
+from quorum.schemas.events.verdicts import ModelEvent, QuestionAsked
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.kafka.publisher import ANY_PARTITION, produce
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.records import header_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import places_of
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.progress import part_key, processed
 from quorum.streams.workers.paper.account import PaperBook, snapshot_key
 from quorum.streams.workers.paper.executor import PaperExecutor
@@ -108,7 +108,7 @@ class RehearsalExecutor(PaperExecutor):
             super()._process(message)
 
 
-class RehearsalSequencer(Part):
+class RehearsalSequencer(WorkerPart):
     """Publishes historical data to Kafka and writes one book's journal from it, on the data's own time."""
 
     def __init__(
@@ -132,7 +132,7 @@ class RehearsalSequencer(Part):
         self._answers: list[tuple[int, int, int, Event]] = []
         self._asked: set[str] = set()
         self._questions: dict[str, int] = {}
-        self._verdicts: list[Response] = []
+        self._verdicts: list[ModelEvent] = []
         """Verdicts received since the last step."""
         self._answered = self._fills = self._checks = self._ticked_at = 0
         self._desk = self._executor = JournalProcessed(id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN)
@@ -348,7 +348,7 @@ class RehearsalSequencer(Part):
     def _receive_input(self, topic: str, message: Message) -> None:
         place = cast("int", message.partition()), cast("int", message.offset())
         self._journal.offsets.setdefault(topic, {})[str(place[0])] = place[1] + 1
-        accepted = self._intake.accept(Record(topic, *place, 0, message.value()), LATEST_NS)
+        accepted = self._intake.accept(RawRecord(topic, *place, 0, message.value()), LATEST_NS)
         ordinal = header_of(message, ORDINAL)
         if isinstance(accepted, RecordRefused):
             self._refused.append(accepted)
@@ -360,7 +360,7 @@ class RehearsalSequencer(Part):
     def _queue_answer(self, event: Event) -> None:
         """Queue a fill by its time and arrival. Keep a verdict until the next step, when its question has been read."""
         if TOPIC_OF[type(event)] == "verdicts":
-            self._verdicts.append(cast("Response", event))
+            self._verdicts.append(cast("ModelEvent", event))
         else:
             self._fills += 1
             heappush(self._answers, (event.observed_at, _rank(event), self._fills, event))

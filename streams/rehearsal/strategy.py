@@ -12,7 +12,7 @@ from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.strategy import Journal
 
@@ -23,7 +23,7 @@ class RehearsalStrategy:
     def __init__(self, book: Book) -> None:
         """Load the book's files. Raises BookError if one does not fit the book."""
         self.desk = started(book)
-        self.host = Host(self.desk)
+        self.host = CodeHost(self.desk)
         self.closed: Closed = []
         """The bars of the present moment, which the strategy has yet to see."""
 
@@ -32,7 +32,7 @@ class RehearsalStrategy:
         events = step(self.desk, entry)
         if type(entry) not in MARKET_EVENTS:
             return self.host.follow(entry, events)
-        self.closed += [(self.desk.holdings[entry.key], bar) for bar in self.desk.closed_bars]
+        self.closed += [(self.desk.instruments[entry.key], bar) for bar in self.desk.closed_bars]
         return ()
 
     def answer(self, now: int, journal: Journal) -> None:

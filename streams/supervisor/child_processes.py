@@ -27,7 +27,7 @@ from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.supervisor.monitoring import logs, metrics
 from quorum.streams.supervisor.monitoring.health import Health, PartStatus
-from quorum.streams.supervisor.restart_loop import Part, Threads, Turns, until_stopped
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, until_stopped
 from quorum.streams.supervisor.shutdown import SIGNALS
 
 REPORT_S = 1.0
@@ -39,7 +39,7 @@ START_S = 120.0
 log = getLogger("quorum.worker")
 
 
-class Job(NamedTuple):
+class ChildJob(NamedTuple):
     """The work that a child process runs, with its settings for logs and metrics.
 
     It is pickled into a pipe, so that no secret is in a command line.
@@ -60,10 +60,10 @@ class _Report(NamedTuple):
     metrics: list[Metric]
 
 
-class Child(Part):
+class Child(WorkerPart):
     """Starts a process, and passes on its health, metrics and crashes."""
 
-    def __init__(self, name: str, job: Job, health: Health) -> None:
+    def __init__(self, name: str, job: ChildJob, health: Health) -> None:
         self._name, self._job = name, job
         self._report, self._reported_s = _Report({}, {}, set(), []), -LATE_S
         health.include(name, self._state)
@@ -127,13 +127,13 @@ class Child(Part):
 
 
 def main(descriptor: int) -> NoReturn:
-    """Run a child process: read a `Job` from the pipe `descriptor`, run it, and exit without waiting for any thread."""
+    """In a child process, read a `ChildJob` from the pipe `descriptor`, run it, and exit without joining threads."""
     faulthandler.enable()
     watch_threads()
     pipe, stopping, threads, code = Connection(descriptor), threading.Event(), Threads(), 0
     with _exit_without_parent():
         pipe.recv().accept()
-        job: Job = pipe.recv()
+        job: ChildJob = pipe.recv()
     logs.configure(job.worker, secrets=job.secrets)
     health = Health(job.worker)
 

@@ -30,7 +30,7 @@ def tune_interpreter() -> None:
     tune_collector(has_batches=True)
 
 
-class Part(ABC):
+class WorkerPart(ABC):
     """A component of a worker that runs in its own thread, such as a feed or one partition's sequencer."""
 
     @abstractmethod
@@ -49,14 +49,14 @@ class Part(ABC):
 
 
 def until_stopped() -> suppress:
-    """Return a context manager to put around the loop in `Part.turns`.
+    """Return a context manager to put around the loop in `WorkerPart.turns`.
 
     The code after the block runs on a normal shutdown, but not after an error.
     """
     return suppress(GeneratorExit)
 
 
-class Probe(Part):
+class Probe(WorkerPart):
     """Repeats a check that is too slow for a health page, and keeps its result."""
 
     def __init__(self, check: Callable[[], str], every_s: float) -> None:
@@ -94,7 +94,7 @@ class Threads:
         self.running[name] = thread, stop
         thread.start()
 
-    def run_once(self, name: str, part: Part) -> None:
+    def run_once(self, name: str, part: WorkerPart) -> None:
         """Run a part in a new thread without restarts. Its error is stored in `failures` for the caller to raise."""
 
         def work(stop: threading.Event) -> None:
@@ -120,7 +120,9 @@ def why_failed(_part: str, error: BaseException) -> str:
     return (str(error) or type(error).__name__) if isinstance(error, QuorumError | OSError) else ""
 
 
-def supervise(explain: Explain, health: Health, name: str, make: Callable[[], Part], stopping: threading.Event) -> None:
+def supervise(
+    explain: Explain, health: Health, name: str, make: Callable[[], WorkerPart], stopping: threading.Event
+) -> None:
     """Build a part with `make`, and run it until `stopping` is set. After a failure, wait and build a new one.
 
     The part's state is reported to `health` under `name`. `explain` returns the message for an expected error.

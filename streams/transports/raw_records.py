@@ -12,7 +12,7 @@ MAX_PAYLOAD_BYTES = 500_000
 """Maximum number of bytes of a refused record that its dead letter keeps."""
 
 
-class Record(msgspec.Struct, gc=False):
+class RawRecord(msgspec.Struct, gc=False):
     """A record of an input topic."""
 
     topic: str
@@ -30,12 +30,12 @@ class Record(msgspec.Struct, gc=False):
         return f"{self.topic}/{self.partition}/{self.offset}"
 
 
-def own_record(topic: str, event: Event, partition: int, now: int) -> Record:
+def own_record(topic: str, event: Event, partition: int, now: int) -> RawRecord:
     """Return the record of an input that comes from this process, without its topic. `now` is the time in ns."""
-    return Record(topic, partition, now, now // NS_PER_MS, encode(event))
+    return RawRecord(topic, partition, now, now // NS_PER_MS, encode(event))
 
 
-def refusal(record: Record, key: str, reason: str, now: int) -> RecordRefused:
+def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused:
     """Return the dead letter of a record. The same record and reason give the same letter, except for its time."""
     return RecordRefused(
         id=derived_id(record.place, reason, 0),

@@ -7,8 +7,8 @@ from decimal import Decimal
 import pytest
 
 from quorum.agents.state import seen
-from quorum.reports.explain.evidence import Reason
-from quorum.reports.measures.trades import Trading
+from quorum.reports.explain.evidence import OrderReason
+from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, PositionAdjusted
 from tests.support.agents.answers import filled, wants
@@ -41,7 +41,10 @@ def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is
 
 def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> None:
     scene = order_scene()
-    orders, trading = orders_in(scene.send(wants(1, 0.2, stop=90.0, take_profit=120.0))), Trading(scene.desk.book)
+    orders, trading = (
+        orders_in(scene.send(wants(1, 0.2, stop=90.0, take_profit=120.0))),
+        RoundTripBuilder(scene.desk.book),
+    )
     events: list[Booking] = [
         filled(orders["entry"], 100, fee="0.2"),
         adjusted(1, "-0.002", 100, orders["entry"].id),
@@ -52,7 +55,7 @@ def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> 
     ]
     for event in events:
         after = only(PositionChanged, scene.send(event))
-        trading.add(event, after, Reason(after.order))
+        trading.add(event, after, OrderReason(after.order))
     assert cancels(scene.emitted) == {orders["stop"].id, orders["take_profit"].id}
     assert "AlertRaised" not in kinds(scene.emitted)
     assert [trip.net for trip in trading.closed] == [after.cash - 100_000] == [-200 - 3 + Decimal("179.1") + 1]

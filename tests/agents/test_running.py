@@ -197,7 +197,7 @@ def test_the_kill_switch_survives_settings_changes() -> None:
     stage.change(2, BTC, ETH, "NEW/USD@x")
     stage.send(bar(3, 100.0, key="NEW/USD@x"))
     for key in (BTC, ETH, "NEW/USD@x"):
-        assert stage.desk.constrained(stage.desk.holdings[key], "close")
+        assert stage.desk.restriction_on(stage.desk.instruments[key], "close")
         assert only(TradeRejected, stage.send(wants(4, "long", key))).reason == "kill switch"
     assert len(all_of(OrderRequested, stage.send(resume(5)))) == 3
 

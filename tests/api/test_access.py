@@ -14,9 +14,9 @@ from websockets.exceptions import ConnectionClosedError
 from websockets.sync.client import connect
 
 from quorum.api.errors import without_paths
-from quorum.api.security.access import Rate
-from quorum.api.security.credentials import LINK_S, READ_ONLY, SCOPES, Credentials
-from quorum.api.served_books import Sources
+from quorum.api.security.access import RequestRate
+from quorum.api.security.credentials import LINK_S, READ_ONLY, SCOPES, CredentialFolder
+from quorum.api.served_books import ServedBooks
 from quorum.schemas.errors import QuorumError
 from tests.support.api.serving import Server, serving
 from tests.support.patience import PATIENCE_S, is_reached, wait_for
@@ -66,17 +66,17 @@ def test_a_read_only_server_grants_nobody_more() -> None:
 
 
 def test_secrets_are_not_stored_and_expire(tmp_path: Path) -> None:
-    secret = Credentials(tmp_path, lambda: 0).link("", "ann", SCOPES).partition("#")[2]
+    secret = CredentialFolder(tmp_path, lambda: 0).link("", "ann", SCOPES).partition("#")[2]
     [file] = tmp_path.iterdir()
     assert secret not in file.name + file.read_text()
-    assert Credentials(tmp_path, lambda: LINK_S - 1).find("link", secret) is not None
-    assert Credentials(tmp_path, lambda: LINK_S).find("link", secret) is None
+    assert CredentialFolder(tmp_path, lambda: LINK_S - 1).find("link", secret) is not None
+    assert CredentialFolder(tmp_path, lambda: LINK_S).find("link", secret) is None
 
 
 def test_refuses_a_token_folder_that_others_can_write(tmp_path: Path) -> None:
     tmp_path.chmod(0o777)
     with pytest.raises(QuorumError, match="chmod 700"):
-        Credentials(tmp_path)
+        CredentialFolder(tmp_path)
 
 
 @pytest.mark.slow
@@ -101,7 +101,7 @@ def test_revoking_a_token_ends_its_open_streams(server: Server) -> None:
 
 
 def test_rate_limits_count_per_credential_and_never_stop_a_kill() -> None:
-    with serving(reads=Rate(0, 2), writes=Rate(0, 1)) as server:
+    with serving(reads=RequestRate(0, 2), writes=RequestRate(0, 1)) as server:
         operator, reader = server.client("operate"), server.client()
         for caller in (operator, reader):
             assert [caller.get(ME).status_code for _ in range(3)] == [200, 200, 429]
@@ -149,4 +149,4 @@ def test_a_request_that_trickles_in_is_disconnected(part: str) -> None:
     ],
 )
 def test_errors_name_no_folder(message: str, shown: str) -> None:
-    assert without_paths(message, Sources([], None, 1)) == shown
+    assert without_paths(message, ServedBooks([], None, 1)) == shown

@@ -20,8 +20,8 @@ from quorum.agents.desk import Desk
 from quorum.agents.step import step
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.untrusted_paths import MAX_JSON_BYTES
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.state import BookState
 from quorum.reports.timeline.run_loader import CHANGED, read_timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
@@ -162,8 +162,8 @@ def test_a_damaged_log_is_refused_without_naming_a_path(run: Path, tmp_path: Pat
 
 @pytest.mark.slow
 def test_a_log_of_decisions_values_positions_like_the_full_log(run: Path, tmp_path: Path) -> None:
-    settings = Settings(archive=run.parent / "archive", out=tmp_path, log="decisions", report=False)
-    Run(RunDir(run).book(), settings).run(lambda _: None)
+    settings = BacktestOptions(archive=run.parent / "archive", out=tmp_path, log="decisions", report=False)
+    RunningReplay(RunDir(run).book(), settings).run(lambda _: None)
     thin, full = read_timeline(tmp_path), read_timeline(run)
     for event in (*full.of(EquityMarked), *full.of(OrderRequested)):
         shown, true = thin.state_at(event.seq), full.state_at(event.seq)

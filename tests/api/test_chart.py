@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.api.chart.indicators import Indicators
+from quorum.api.chart.indicators import ChartIndicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.reports.candles import candle_of
@@ -42,9 +42,9 @@ def replayed(folder: Path, rule: str, **changes: Any) -> Timeline:
     return read_timeline(folder / "run")
 
 
-def drawn(timeline: Timeline, most: int = 500, indicators: Indicators | None = None) -> Chart:
+def drawn(timeline: Timeline, most: int = 500, indicators: ChartIndicators | None = None) -> Chart:
     chart = chart_of(timeline, BTC, *timeline.priced, most)
-    asyncio.run((indicators or Indicators(timeline, BTC, is_live=False)).draw(timeline, chart))
+    asyncio.run((indicators or ChartIndicators(timeline, BTC, is_live=False)).draw(timeline, chart))
     return chart
 
 
@@ -111,7 +111,7 @@ def test_zones_begin_where_they_were_confirmed_also_in_a_growing_log(folder: Pat
         assert (gap.bottom, gap.top) == (chart.candles.high[n - 2], chart.candles.low[n])
     live, (frame, _) = Timeline(whole.book), whole.market.frame_after(0, (BTC,), [BTC])
     live.add(whole.events)
-    indicators = Indicators(live, BTC, is_live=True)
+    indicators = ChartIndicators(live, BTC, is_live=True)
     for lo in range(0, len(frame), 50):
         live.add_market(frame.cut(lo, lo + 50), seqs := whole.market[BTC].seqs[lo : lo + 50])
         live.last_seq = seqs.item(-1)

@@ -10,15 +10,17 @@ import pytest
 from quorum.api.idempotent_commands import Commander, Receipt
 from quorum.api.security.credentials import Credential
 from quorum.schemas.events.control import KillSwitchPulled
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 
 CALLER = Credential(kind="token", name="ann", scopes=frozenset({"operate"}), expires_s=0)
 
 
 def send(monkeypatch: pytest.MonkeyPatch, refusal: str) -> Receipt:
     """Send a command that is refused, to a book whose journal has a command of that id as entry 7."""
-    monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=Outcome(refused=refusal)))
-    monkeypatch.setattr("quorum.streams.ops.commands.wait_for_effect", Mock(return_value=Outcome(seq=7, taken_seq=7)))
+    monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=CommandOutcome(refused=refusal)))
+    monkeypatch.setattr(
+        "quorum.streams.ops.commands.wait_for_effect", Mock(return_value=CommandOutcome(seq=7, taken_seq=7))
+    )
     sources = Mock(until=AsyncMock())
     sources.live.return_value = {sources.find.return_value: Mock(get=Mock(return_value=Mock(seq=7)))}
     sources.find.return_value.configure_mock(kind="live", name="btc")

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from quorum.api.mcp.hosting import Kind, Login
 from quorum.api.mcp.orchestrator import Direction, rank
 from quorum.api.security.credentials import Scope
-from quorum.api.trading.views import Account, Quote
+from quorum.api.trading.views import AccountView, QuoteView
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import PositionChanged
@@ -146,20 +146,20 @@ def test_refuses_to_start(
 
 
 def test_the_best_venue_has_the_best_fresh_price_after_costs(client: httpx2.Client, book: str) -> None:
-    base = msgspec.json.decode(client.get(f"/api/v1/books/{book}/account").content, type=Account)
+    base = msgspec.json.decode(client.get(f"/api/v1/books/{book}/account").content, type=AccountView)
     base = replace(base, status="running", accepts_orders=True, positions=[], venue_orders=[], slippage_bps=0)
     fresh = replace(base.tickers[0], is_stale=False, priced_at=base.at, may_open=["long", "short"])
 
-    def account(name: str, price: float, fee_bps: float = 0, **ticker: Any) -> Account:
+    def account(name: str, price: float, fee_bps: float = 0, **ticker: Any) -> AccountView:
         return replace(base, book=name, tickers=[replace(fresh, price=price, taker_bps=fee_bps, **ticker)])
 
-    def ranked(target: Direction, *accounts: Account) -> list[tuple[str, float]]:
+    def ranked(target: Direction, *accounts: AccountView) -> list[tuple[str, float]]:
         offers, skipped = rank([("main", each) for each in accounts], fresh.instrument, target)
         assert len(offers) + len(skipped) == len(accounts)
         return [(offer.book, round(offer.net_price, 4)) for offer in offers]
 
     plain = account("plain", 100.1)
-    costly = account("fee", 100, 50), account("spread", 100, quote=Quote(99.8, 100.7, 1, 1, base.at))
+    costly = account("fee", 100, 50), account("spread", 100, quote=QuoteView(99.8, 100.7, 1, 1, base.at))
     assert ranked("long", *costly, plain) == [("plain", 100.1), ("fee", 100.5), ("spread", 100.7)]
     assert ranked("short", *costly, plain) == [("plain", 100.1), ("spread", 99.8), ("fee", 99.5)]
     unusable = (

@@ -14,8 +14,8 @@ from unittest.mock import Mock
 import httpx2
 import pytest
 
-from quorum.api.security.credentials import Credentials
-from quorum.api.served_books import Sources
+from quorum.api.security.credentials import CredentialFolder
+from quorum.api.served_books import ServedBooks
 from quorum.api.server import listen
 from quorum.cli.main import EXTRAS
 from quorum.schemas.errors import KafkaError
@@ -61,7 +61,7 @@ def test_refuses_addresses_that_cannot_work(run: Path) -> None:
 
 
 def test_a_cluster_that_does_not_answer_is_one_sentence(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Sources, "running", Mock(side_effect=KafkaError("Kafka does not answer")))
+    monkeypatch.setattr(ServedBooks, "running", Mock(side_effect=KafkaError("Kafka does not answer")))
     ended = quorum("serve", run, "--port", "0")
     assert (ended.code, ended.err) == (3, "quorum: Kafka does not answer\n")
     assert "/login#" not in ended.out, "only a terminal is shown a link"
@@ -69,13 +69,13 @@ def test_a_cluster_that_does_not_answer_is_one_sentence(run: Path, monkeypatch: 
 
 def test_tokens_are_issued_listed_and_revoked() -> None:
     secret = quorum("ops", "token", "bot", "--scope", "replay").out.strip()
-    assert Credentials().find("token", secret) is not None
+    assert CredentialFolder().find("token", secret) is not None
     assert quorum("ops", "token").out.endswith("UTC  read,replay\n")
     assert "exists" in refusal("ops", "token", "bot")
     assert "no scope 'admin'" in refusal("ops", "token", "other", "--scope", "admin")
     assert "not a valid name" in refusal("ops", "token", "other", "--sign-as", "../ann")
     assert quorum("ops", "token", "--revoke", "bot").code == 0
-    assert Credentials().find("token", secret) is None
+    assert CredentialFolder().find("token", secret) is None
     assert "no token" in refusal("ops", "token", "--revoke", "bot")
 
 
@@ -83,7 +83,7 @@ def test_only_your_own_link_signs_by_default(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(getpass, "getuser", lambda: "me")
     for arguments in (["--link"], ["ann", "--link"], ["bob"], ["cron", "--sign-as", "bob"]):
         quorum("ops", "token", *arguments)
-    assert {each.name: each.signs_as for each in Credentials().all()} == {
+    assert {each.name: each.signs_as for each in CredentialFolder().all()} == {
         "me": "me",
         "ann": "",
         "bob": "",

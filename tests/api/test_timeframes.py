@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from quorum.api.chart.indicators import Indicators
+from quorum.api.chart.indicators import ChartIndicators
 from quorum.api.chart.view import chart_of
 from quorum.market.periods import MONTH_S, WEEK_S
 from quorum.reports.pages.chart import Chart
@@ -53,7 +53,7 @@ MARKETS: dict[str, tuple[str, Callable[[datetime], date | None]]] = {
 
 class Market(NamedTuple):
     timeline: Timeline
-    indicators: Indicators
+    indicators: ChartIndicators
     bars: list[tuple[int, float, float, float, float, float]]
     day_of: Callable[[datetime], date | None]
 
@@ -89,7 +89,7 @@ def market(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     )
     assert quorum("strategy", "trust", folder / "rule.py").code == 0
     timeline = read_timeline(folder / "run")
-    return Market(timeline, Indicators(timeline, ID, is_live=False), bars, day_of)
+    return Market(timeline, ChartIndicators(timeline, ID, is_live=False), bars, day_of)
 
 
 @pytest.mark.parametrize("interval_s", [BAR_S, 4 * HOUR_S, DAY_S, WEEK_S, MONTH_S])

@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from quorum.api.routes import whatif
-from quorum.api.served_books import Source
+from quorum.api.served_books import ServedBook
 from quorum.replay.difference import child_process
 from quorum.schemas.book.code import Code
 from tests.support.api.serving import Server, serving
@@ -98,7 +98,7 @@ def test_the_place_of_a_missing_archive_is_not_revealed(run: Path, tmp_path: Pat
 
 
 def test_a_live_book_is_told_how_to_get_a_run(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server.sources, "find", Mock(return_value=Source(id="live:x", kind="live", name="x")))
+    monkeypatch.setattr(server.sources, "find", Mock(return_value=ServedBook(id="live:x", kind="live", name="x")))
     assert "quorum replay" in server.client(name="reader").get("/api/v1/books/live:x/what-if").json()["detail"]
 
 

@@ -14,13 +14,14 @@ from collections import defaultdict
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
+from typing import get_type_hints
 
 import pytest
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.intents import Missing
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.intents import OrderIntent
+from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.risk.limits import Exposure
-from quorum.agents.risk.room import Cut
 from quorum.agents.state.goals import Goal
 from quorum.market.bars import Candle
 from tests.support.simulation.live import LiveHost
@@ -29,7 +30,7 @@ from tests.support.simulation.options import mixed_options, scenario_with
 AGENTS = Path(__file__).parents[2] / "agents"
 STAGES = "ingestion", "consensus", "rollout", "memory", "accounts", "breakers", "goals", "risk", "orders"
 NOT_STAGES = "executor", "text", "policy", "state"
-VALUES = Candle, Missing, Cut, Exposure
+VALUES = Candle, OrderIntent, ApprovedSize, Exposure
 """Objects that are passed around and are no stage's state. In the code alone, their fields look like any other."""
 BUILDERS = "__init__", "_start_state", "restore"
 MUTATORS = {"add", "append", "clear", "extend", "insert", "pop", "popitem", "remove", "setdefault", "sort", "update"}
@@ -37,7 +38,7 @@ SEEDS = [0, 1, *(pytest.param(n, marks=pytest.mark.nightly if n % 13 else pytest
 
 
 def declared_owners(shared: type) -> Iterator[tuple[str, str]]:
-    """Yield each saved field of `Desk` or `Holding` with the writer that the comment above its paragraph names."""
+    """Yield each saved field of `Desk` or `InstrumentState` with the writer that its paragraph names."""
     owner = ""
     for line in inspect.getsource(shared).splitlines():
         if heading := re.match(r"    # Written by `(\w+)`", line):
@@ -48,13 +49,13 @@ def declared_owners(shared: type) -> Iterator[tuple[str, str]]:
 
 def all_owners() -> dict[tuple[type, str], str]:
     """Return the one writer of each field, by class and name."""
-    shared_classes: tuple[type, ...] = Desk, Holding
+    shared_classes: tuple[type, ...] = Desk, InstrumentState
     owners = {(shared, name): owner for shared in shared_classes for name, owner in declared_owners(shared)}
     for stage in STAGES:
         module = import_module(f"quorum.agents.state.{stage}")
         for _, record in inspect.getmembers(module, inspect.isclass):
             if record.__module__ == module.__name__ and not is_immutable(record):
-                owners |= {(record, name): stage for name in record.__annotations__}
+                owners |= {(record, name): stage for name in get_type_hints(record)}
     return owners
 
 
@@ -75,7 +76,7 @@ OWNERS = all_owners()
 
 
 def test_each_saved_field_names_its_writer() -> None:
-    for shared in Desk, Holding:
+    for shared in Desk, InstrumentState:
         owners = dict(declared_owners(shared))
         assert owners.keys() == shared.__annotations__.keys()
         assert set(owners.values()) <= {*STAGES, "commands", "step", "desk"}
@@ -189,8 +190,8 @@ def test_no_code_changes_a_field_of_another_stage() -> None:
         "desk.postponed[name] = None",
         "desk.active.pop(name)",
         "del desk.breakers.suspended[name][rule]",
-        "lots = holding.orders.lots; lots.clear()",
-        "holding.wake_bar += 1",
+        "lots = instrument.orders.lots; lots.clear()",
+        "instrument.watched_bar += 1",
     ],
 )
 def test_a_change_by_another_stage_is_found_in_its_code(code: str) -> None:

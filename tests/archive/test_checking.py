@@ -11,8 +11,8 @@ import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.settings import Settings
-from quorum.archive.inspection.data_faults import Found, check_archive
+from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.inspection.data_faults import DataFaults, check_archive
 from quorum.archive.layout import ROW_GROUP_ROWS, SCHEMAS, write
 from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.connectors.store.opening import open_store
@@ -26,7 +26,7 @@ Data = Callable[[str], Path]
 MINUTES = 50
 
 
-def checked(root: Path) -> Found:
+def checked(root: Path) -> DataFaults:
     return check_archive(FolderStore(root))
 
 
@@ -184,7 +184,7 @@ def test_checks_a_lake_and_ignores_its_extra_columns(tmp_path: Path) -> None:
 
 @pytest.mark.nightly
 def test_finds_the_known_gaps_in_bars_of_2017(shared_data: Data, tmp_path: Path) -> None:
-    settings = Settings(kind="bars", instrument="BTC/USD@bitfinex")
+    settings = ImportSettings(kind="bars", instrument="BTC/USD@bitfinex")
     imported(shared_data("bars/bitfinex_btcusd_1m_2017.parquet"), settings, tmp_path)
     (series,) = checked(tmp_path).series
     assert series.gaps is not None

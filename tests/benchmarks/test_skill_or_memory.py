@@ -14,10 +14,10 @@ import yaml
 from msgspec.structs import replace
 
 from benchmarks import skill_or_memory as planted
-from quorum.replay.cassette.find_questions import Span
+from quorum.replay.cassette.find_questions import ArchiveSpan
 from quorum.research.experiments.model_answers import Asker
-from quorum.research.experiments.result_store import Store
-from quorum.research.recall.measure import Figure, Finding, conclude, measure
+from quorum.research.experiments.result_store import ResultStore
+from quorum.research.recall.measure import RecallEstimate, RecallFinding, conclude, measure
 from quorum.research.recall.question_variants import Design, plan_of, read_history
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
@@ -84,22 +84,22 @@ def test_planted_models_get_the_right_conclusions() -> None:
 
 
 @pytest.fixture(scope="module")
-def remembered() -> Finding:
+def remembered() -> RecallFinding:
     """Measure a model that is always right before its cut-off, unless it is masked, and otherwise always buys."""
     plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30, 60))
     right = {case.requests["recorded"].id: int(np.sign(case.move.change)) for case in plan.before.cases}
     return measure(plan, {each.id: 1 for each in plan.requests()} | right)
 
 
-def test_a_sign_of_recall_after_the_cutoff_does_not_hide_memory_before_it(remembered: Finding) -> None:
+def test_a_sign_of_recall_after_the_cutoff_does_not_hide_memory_before_it(remembered: RecallFinding) -> None:
     assert remembered.after
-    found = conclude(replace(remembered, after=replace(remembered.after, decoy=Figure(16, 1, 31))))
+    found = conclude(replace(remembered, after=replace(remembered.after, decoy=RecallEstimate(16, 1, 31))))
     assert found.kind == "memory"
     assert "try a later cut-off" in found.sentence
 
 
-def test_an_unclear_result_starts_with_what_the_mask_takes_away(remembered: Finding) -> None:
-    found = conclude(replace(remembered, memory=Figure(20, -5, 45)))
+def test_an_unclear_result_starts_with_what_the_mask_takes_away(remembered: RecallFinding) -> None:
+    found = conclude(replace(remembered, memory=RecallEstimate(20, -5, 45)))
     assert found.kind == "unclear"
     assert found.sentence.startswith("Before its cut-off, m has an edge of +")
 
@@ -141,7 +141,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
         assert (short.code, "over budget" in short.out, "bps" in short.out) == (1, True, False)
         assert 0 < 0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens <= 4000
 
-    book, span = load_book(tmp_path / "book.yaml"), Span(tmp_path / "archive", None, None)
+    book, span = load_book(tmp_path / "book.yaml"), ArchiveSpan(tmp_path / "archive", None, None)
     history = read_history(book, span, lambda _: None)
     plan, larger = (plan_of(book, history, "one", CUTOFF_NS, Design(count, 30, 1)) for count in (30, 31))
 
@@ -154,7 +154,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
         stub.answer = interrupt
         yield lambda _: None
 
-    with monkeypatch.context() as patch, closing(Store(tmp_path / "out")) as store:
+    with monkeypatch.context() as patch, closing(ResultStore(tmp_path / "out")) as store:
         patch.setattr("quorum.research.experiments.model_answers.asking_progress", watch)
         with pytest.raises(KeyboardInterrupt):
             Asker(store, tmp_path / "c", Decimal(1)).ask_these(book, list(plan.requests()))

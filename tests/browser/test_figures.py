@@ -11,12 +11,12 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from quorum.display.formats import MINUS, percent
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.sweep import MAX_LABELLED, STOPPED
 from quorum.reports.pages.sweep_page import write_sweep_page
 from quorum.research.experiments.sweep import settings_of
-from quorum.research.gap.chain import Gap, Link, Part
+from quorum.research.gap.chain import Gap, GapCause, GapLink
 from quorum.research.gap.page import write_gap
 from quorum.schemas.book.parse import Scalar
 from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, press, wait_until_drawn
@@ -35,7 +35,7 @@ def open_file(page: Page, path: Path) -> None:
 def open_sweep(page: Page, folder: Path, varied: Mapping[str, Sequence[Scalar]]) -> None:
     """Open a sweep whose returns rise from -2 % in steps of 1 %. Its first run never traded."""
     outcomes = [
-        Outcome(
+        SweepOutcome(
             setting=setting, fills=n, metrics={"total_return_pct": n - 2.0, "max_drawdown_pct": 1.5, "sharpe": None}
         )
         for n, setting in enumerate(settings_of(varied))
@@ -112,8 +112,8 @@ def test_an_experiments_chains_share_an_entry_of_the_legend(tab: Page, tmp_path:
 
 
 def test_a_gap_falls_from_the_backtests_profit_to_the_live_profit(tab: Page, tmp_path: Path) -> None:
-    def part(amount: int, profit: int) -> Part:
-        return Part(Decimal(amount), [Link("step", "a step", Decimal(amount), Decimal(profit), [], (0, 0))])
+    def part(amount: int, profit: int) -> GapCause:
+        return GapCause(Decimal(amount), [GapLink("step", "a step", Decimal(amount), Decimal(profit), [], (0, 0))])
 
     gap = Gap(
         book="b",

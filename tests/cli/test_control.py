@@ -20,7 +20,7 @@ from quorum.runtime.command_envelope import envelope
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from tests.support.agents.builders import BTC, at
 from tests.support.cli.commands import ROOT, quorum, refusal
 from tests.support.streams.overview import event
@@ -52,9 +52,9 @@ def test_the_kill_switch_requires_yes_without_a_terminal() -> None:
 def test_a_command_is_dated_when_it_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     sent: list[Command] = []
 
-    def command(_kafka: object, given: Command, _wait_s: float) -> Outcome:
+    def command(_kafka: object, given: Command, _wait_s: float) -> CommandOutcome:
         sent.append(given)
-        return Outcome(seq=1, taken_seq=1)
+        return CommandOutcome(seq=1, taken_seq=1)
 
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     typed = KillSwitchPulled(**envelope("btc", "kill", "ann") | {"occurred_at": at(0), "observed_at": at(0)})
@@ -158,7 +158,7 @@ def test_a_mistake_is_refused_before_any_connection(command: str, named: str, mo
 def test_a_command_becomes_its_event(
     typed: str, kind: str, fields: dict[str, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.streams.ops.commands.command", sent := Mock(return_value=Outcome(refused="no")))
+    monkeypatch.setattr("quorum.streams.ops.commands.command", sent := Mock(return_value=CommandOutcome(refused="no")))
     monkeypatch.setattr("quorum.cli.live.books.running_desk", lambda _: None)
     refusal(*typed.split(), "--reason", "why", "--operator", "ann")
     given, expected = sent.call_args.args[1], {"key": "btc", "operator": "ann", "reason": "why", **fields}

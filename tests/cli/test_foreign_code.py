@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.result_store import ResultStore
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.study import BACKTESTS
 from quorum.strategies.confined_process import confined
@@ -89,7 +89,7 @@ def test_an_experiment_writes_through_no_link() -> None:
     Path("runs").mkdir()
     Path("runs", BACKTESTS).symlink_to("../outside")
     with pytest.raises(ArchiveError, match="is a link"):
-        Store(Path("runs"))
+        ResultStore(Path("runs"))
     assert not Path("outside").exists()
 
 

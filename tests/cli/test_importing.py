@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from typer.testing import CliRunner, Result
 
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.cli.main import app
 from quorum.schemas.errors import ArchiveError, QuorumError
 from tests.support.archive.importers.files import bar_lines, contents, rows, text_file
@@ -63,7 +63,7 @@ def test_json_output_has_one_report_per_line(tmp_path: Path) -> None:
     result = bars(text_file(tmp_path / "b.csv", bar_lines(0, 1) + f"{LATER},nan,1,1,1,1\n"), "--json", *LENIENT)
     assert result.exit_code == 0
     (line,) = result.stdout.splitlines()
-    report = msgspec.json.decode(line, type=Report)
+    report = msgspec.json.decode(line, type=ImportReport)
     assert (report.rows_read, report.rows_kept, report.rows_dropped) == (3, 2, 1)
     assert json.loads(line)["dropped"]["open is not a price between 1e-18 and 1e12"]["example"].endswith(
         "line 4: open nan"
@@ -203,7 +203,7 @@ def test_commands_in_the_import_guide_work_on_real_data(
     named[named.index("--into") + 1] = str(tmp_path / "archive")
     result = run(*named, "--json", "--check")
     assert result.exit_code == 0, result.exception
-    reports = [msgspec.json.decode(line, type=Report) for line in result.stdout.splitlines()]
+    reports = [msgspec.json.decode(line, type=ImportReport) for line in result.stdout.splitlines()]
     assert all(r.rows_kept + r.rows_outside + r.rows_dropped == r.rows_read + r.copies for r in reports)
     assert all(report.rows_kept > 0.99 * (report.rows_read - report.rows_outside) for report in reports)
 

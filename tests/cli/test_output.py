@@ -11,7 +11,7 @@ from io import StringIO
 from pathlib import Path
 from unittest.mock import patch
 
-from quorum.display.console import Bar, Console
+from quorum.display.console import Console, ProgressBar
 from quorum.display.output import data_output, guard_output, visible
 from tests.support.architecture.tree import imports, sources
 from tests.support.cli.commands import SESSION, quorum
@@ -56,7 +56,7 @@ def test_console_styles_pass_but_escape_codes_in_text_do_not() -> None:
 
 
 def test_control_characters_are_escaped_while_a_progress_bar_runs() -> None:
-    with terminal() as shown, Bar() as bar:
+    with terminal() as shown, ProgressBar() as bar:
         bar.add_task("[/x]", total=1)
         sys.stderr.write(f"{HOSTILE}\n")
     assert "━" in shown.getvalue()

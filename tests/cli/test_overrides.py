@@ -11,7 +11,7 @@ from quorum.cli.live_connection import NOT_YET
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from tests.support.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
@@ -114,12 +114,14 @@ def test_applying_another_limit_needs_a_reason(
 
 
 @pytest.mark.parametrize(
-    ("first", "sent", "code"), [(Outcome(), "abc", NOT_YET), (Outcome(refused="no"), "a", 2)], ids=["slow", "refused"]
+    ("first", "sent", "code"),
+    [(CommandOutcome(), "abc", NOT_YET), (CommandOutcome(refused="no"), "a", 2)],
+    ids=["slow", "refused"],
 )
 def test_each_applied_book_is_sent_or_named(
-    first: Outcome, sent: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    first: CommandOutcome, sent: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    command = Mock(side_effect=[first, *[Outcome(seq=1, taken_seq=1)] * 2])
+    command = Mock(side_effect=[first, *[CommandOutcome(seq=1, taken_seq=1)] * 2])
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     monkeypatch.setattr("quorum.cli.live.books.changes_of", lambda _log, _registry, books: books)
     monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))

@@ -24,7 +24,7 @@ from quorum.connectors.keys import origin_of, secret_in
 from quorum.replay.process_pool import run_in_order
 from quorum.storage.book.files import load_book, trust_books
 from quorum.strategies.host import loading
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.runtime import live
 from tests.support.api.serving import serving
 from tests.support.cli import commands
@@ -259,7 +259,7 @@ def test_starting_a_book_lets_workers_run_it_without_keys_even_if_only_its_pickl
         trust_books([book := load_book(Path("book.yaml"))])
     (code,) = book.code
     assert (may_run_live(code), is_trusted(code)) == (True, False)
-    Host(Desk(book), live())  # as in a worker that was started with keys
+    CodeHost(Desk(book), live())  # as in a worker that was started with keys
     assert (saw_key(), VARIABLES["OPENAI_API_KEY"]) == (False, KEY)
 
 

@@ -30,9 +30,9 @@ from quorum.streams.workers.executor.live_executor import require_safe
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Faults
-from quorum.testkit.venue.server import Response, serve
+from quorum.testkit.venue.server import HttpResponse, serve
 from tests.support.connectors.venues.rig import PRICE, SPOT, Rig
 from tests.support.streams.accounts import KEYS, LIMITS, REAL_BOOK, with_account
 
@@ -42,7 +42,7 @@ BOOK = parse_book(REAL_BOOK)
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
-    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine = MatchingEngine([SPOT], {"USDT": BOOK.cash})
     engine.set_price(SPOT.instrument, PRICE)
     with serve(BinanceSpot(engine, Faults(engine)).answer) as url:
         yield url
@@ -95,7 +95,7 @@ def test_check_warns_of_a_low_fee_for_the_venue_and_of_a_short_delay(url: str, t
 
 
 def test_the_operators_word_counts_only_if_the_venue_does_not_say(monkeypatch: pytest.MonkeyPatch) -> None:
-    venue = DirectVenue(Engine([SPOT], {}))
+    venue = DirectVenue(MatchingEngine([SPOT], {}))
     venue.engine.can_withdraw = True
     with pytest.raises(VenueError, match="can withdraw funds"):
         require_safe(venue, cannot_withdraw=True)
@@ -109,10 +109,10 @@ def test_the_operators_word_counts_only_if_the_venue_does_not_say(monkeypatch: p
     ("options", "code", "line"), [("", 1, "unsafe  key"), ("--key-cannot-withdraw", 0, "ok      key")]
 )
 def test_a_testnet_without_sapi_needs_the_operators_word(options: str, code: int, line: str, tmp_path: Path) -> None:
-    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine = MatchingEngine([SPOT], {"USDT": BOOK.cash})
     engine.set_price(SPOT.instrument, PRICE)
     wire = BinanceSpot(engine, Faults(engine))
-    with serve(lambda request: Response(404, "") if "/sapi" in request.path else wire.answer(request)) as url:
+    with serve(lambda request: HttpResponse(404, "") if "/sapi" in request.path else wire.answer(request)) as url:
         result = run(tmp_path, f"venue check --url {url} {options}")
     assert (result.exit_code, f"{line}: the venue does not say whether it can withdraw" in result.stdout) == (
         code,
@@ -121,7 +121,7 @@ def test_a_testnet_without_sapi_needs_the_operators_word(options: str, code: int
 
 
 def test_check_advises_nothing_against_a_running_books_position_and_stop() -> None:
-    venue = DirectVenue(Engine([SPOT], {"USDT": BOOK.cash, "BTC": Decimal(1)}))
+    venue = DirectVenue(MatchingEngine([SPOT], {"USDT": BOOK.cash, "BTC": Decimal(1)}))
     venue.engine.set_price(SPOT.instrument, PRICE)
     stop = replace(Rig(venue.engine, venue.faults, venue).order("sell", 1, stop=4000), id=sealed(BOOK.name, "a" * 32))
     (undeclared,) = (each for each in check_holdings(BOOK, "test", venue, [SPOT]) if each.verdict != "ok")

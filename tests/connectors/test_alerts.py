@@ -22,7 +22,7 @@ import yaml
 from apprise.plugins import discord, pagerduty, slack, telegram
 
 from quorum.connectors.alerts import channels, transports
-from quorum.connectors.alerts.message import KINDS, Message, defused, message_of, without_markup
+from quorum.connectors.alerts.message import KINDS, AlertMessage, defused, message_of, without_markup
 from quorum.connectors.alerts.routes import AnyChannel, QuietHours, Routes, load_routes
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.connectors.environment import WITHHELD
@@ -55,11 +55,11 @@ def http(monkeypatch: pytest.MonkeyPatch) -> Iterator[HttpReceiver]:
         yield server
 
 
-def send(message: Message = MESSAGE, **settings: Any) -> None:
+def send(message: AlertMessage = MESSAGE, **settings: Any) -> None:
     channels.open_channel(msgspec.convert(settings, AnyChannel))(message)
 
 
-def send_to(url: str, message: Message = MESSAGE) -> None:
+def send_to(url: str, message: AlertMessage = MESSAGE) -> None:
     with patch.dict(WITHHELD, QUORUM_ALERT_WITHHELD=url):
         send(message, kind="apprise", url_env="QUORUM_ALERT_WITHHELD")
 

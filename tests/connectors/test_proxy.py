@@ -29,14 +29,14 @@ from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.proxy import proxy_for
-from quorum.connectors.sources.service import Service
+from quorum.connectors.sources.service import PacedSession
 from quorum.connectors.venues.ccxt_client import Client
 from quorum.connectors.venues.ccxt_pushes import streaming
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.schemas.errors import ProxyError, QuorumError
 from quorum.streams.supervisor.monitoring.logs import JsonFormatter
-from quorum.testkit.venue.server import Request, Response, running, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, running, serve
 from tests.support.connectors.venues.rig import Clock, account_at
 
 HOST = "venue.invalid"
@@ -94,8 +94,8 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.fixture
 def proxy(certificate: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Tunnels]:
-    def answer(asked: Request) -> Response:
-        return Response(400 if "proxy-authorization" in asked.headers else 200, {"offset_s": 0, "now_ms": 0})
+    def answer(asked: HttpRequest) -> HttpResponse:
+        return HttpResponse(400 if "proxy-authorization" in asked.headers else 200, {"offset_s": 0, "now_ms": 0})
 
     for name in ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"):
         monkeypatch.setenv(name, certificate)
@@ -141,7 +141,7 @@ def read_news(url: str = URL) -> None:
 
 
 def read_source() -> None:
-    with Service("source", 0) as service:
+    with PacedSession("source", 0) as service:
         assert "now_ms" in service.get(URL).json()
 
 

@@ -12,7 +12,7 @@ import pytest
 pytest.importorskip("lightgbm", reason="LightGBM is not installed; `make crosscheck` has it")
 
 from quorum.research.learning.boost.train import Examples, hit_rate, walk_forward
-from quorum.research.learning.card import Metric, read_card
+from quorum.research.learning.card import Measurement, read_card
 from quorum.schemas.errors import ArchiveError
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
@@ -28,7 +28,7 @@ def examples(signal: float) -> Examples:
     return Examples(("hint", "time"), np.column_stack([hint, at]), at, at + HORIZON * 60, returns, HORIZON, {})
 
 
-def accuracy(data: Examples) -> Metric:
+def accuracy(data: Examples) -> Measurement:
     tested = list(walk_forward(data, 4, 0))[:-1]
     return hit_rate(data, slice(ROWS // 2, ROWS), np.concatenate([each.predicted_bps for each in tested]))
 

@@ -21,7 +21,7 @@ seeds = pytest.mark.parametrize("seed", range(5))
 def test_sharpe_ratios(seed: int) -> None:
     """By default, jsharpe takes the variance at the threshold and divides by T; it is given that of the 2012 paper."""
     returns = 1.2 - np.random.default_rng(seed).exponential(size=300)
-    record = sharpe.Record.of(returns)
+    record = sharpe.ReturnStatistics.of(returns)
     moments = {"gamma3": stats.skew(returns), "gamma4": stats.kurtosis(returns, fisher=False)}
 
     def reference(threshold: float, periods: float = 300) -> object:

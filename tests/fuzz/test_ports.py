@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from quorum.connectors.feeds.settings import WebhookFeed
-from quorum.connectors.feeds.webhook import Webhook
+from quorum.connectors.feeds.webhook import WebhookServer
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.pages import serve
@@ -33,7 +33,7 @@ def test_ports_survive_any_bytes_and_publish_only_signed_news(
 
     async def run() -> tuple[RecordingSink, list[bytes]]:
         sink = RecordingSink(lambda: NOW * NS_PER_S)
-        hook = Webhook("hook", WebhookFeed(keys={KEY: ("bitcoin",)}, port=0))
+        hook = WebhookServer("hook", WebhookFeed(keys={KEY: ("bitcoin",)}, port=0))
         answers: list[bytes] = []
         async with running(hook, sink) as task:
             await until(lambda: hook.port, task)

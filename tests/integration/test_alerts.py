@@ -15,7 +15,7 @@ import yaml
 from msgspec.structs import replace
 
 from deploy.kafka.broker import free_port
-from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.connectors.alerts.message import REPEAT
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
@@ -109,7 +109,7 @@ def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
 ) -> None:
     is_writable = threading.Event()
 
-    def archive(*arguments: Any) -> Manifest | int:
+    def archive(*arguments: Any) -> SegmentManifest | int:
         if not is_writable.is_set():
             raise StoreError("access denied")
         return segments.archive(*arguments)

@@ -13,8 +13,8 @@ from confluent_kafka.admin import AdminClient
 
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -95,8 +95,8 @@ def test_a_replay_from_the_lake_equals_one_from_the_original_archive(kafka: Kafk
         wait_for("all is archived", lambda: not behind(kafka, str(lake)))
 
     def log_of(archive: Path) -> str:
-        settings = Settings(archive=archive, out=tmp_path / "run", end_ns=end, report=False)
-        summary = Run(book, settings).run(lambda _: None)
+        settings = BacktestOptions(archive=archive, out=tmp_path / "run", end_ns=end, report=False)
+        summary = RunningReplay(book, settings).run(lambda _: None)
         assert isinstance(summary, Summary)
         assert (tmp_path / "run" / "log" / "orders.jsonl").stat().st_size > 1_000
         return summary.log_sha256

@@ -39,7 +39,7 @@ BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
     desk = present_state(KafkaLog(kafka), book).running.desk
     assert desk is not None
-    return {name: each.position.quantity for name, each in desk.holdings.items()}
+    return {name: each.position.quantity for name, each in desk.instruments.items()}
 
 
 def entries(kafka: Kafka, book: str) -> int:

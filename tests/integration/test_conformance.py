@@ -24,7 +24,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.testkit.conformance.player import Settings
+from quorum.testkit.conformance.player import ConformanceSettings
 from quorum.testkit.conformance.requirements import judge
 from quorum.testkit.conformance.script import play
 from quorum.testkit.conformance.stage import KafkaStage
@@ -127,7 +127,7 @@ remembered, example.Executor.read_history = example.Executor.read_history, read_
 example.Executor("kit").run()
 """
     environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
-    settings = Settings(price=Decimal(100), burst=2)
+    settings = ConformanceSettings(price=Decimal(100), burst=2)
     running: list[subprocess.Popen[bytes]] = []
 
     def start(*arguments: str) -> subprocess.Popen[bytes]:
@@ -173,7 +173,7 @@ example.Executor("kit").run()
     environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
     with subprocess.Popen([sys.executable, "-c", floats], cwd=ROOT, env=environment) as executor:
         try:
-            seen = play(KafkaStage(kafka, load_book(book)), Settings(price=Decimal(100)), lambda: None)
+            seen = play(KafkaStage(kafka, load_book(book)), ConformanceSettings(price=Decimal(100)), lambda: None)
         finally:
             executor.kill()
     assert seen.unreadable[0].text.startswith("OrderFilled.price")
@@ -183,7 +183,7 @@ example.Executor("kit").run()
 
 @pytest.mark.nightly
 def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Path) -> None:
-    seen = play(KafkaStage(kafka, load_book(book)), Settings(price=Decimal(100), start_s=0.5))
+    seen = play(KafkaStage(kafka, load_book(book)), ConformanceSettings(price=Decimal(100), start_s=0.5))
     assert len(seen.sent) == 1
     assert {finding.requirement for finding in judge(seen) if finding.result == "broken"} == {
         "answer",
@@ -192,7 +192,7 @@ def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Pa
 
 
 def test_refuses_to_run_on_used_or_live_topics(kafka: Kafka, book: Path) -> None:
-    settings = Settings(price=Decimal(100), start_s=0.1)
+    settings = ConformanceSettings(price=Decimal(100), start_s=0.1)
     play(KafkaStage(kafka, load_book(book)), settings)
     with pytest.raises(KafkaError, match="already contains records; choose another QUORUM_KAFKA_NAMESPACE"):
         play(KafkaStage(kafka, load_book(book)), settings)

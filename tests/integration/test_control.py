@@ -26,7 +26,7 @@ from quorum.schemas.topics import ORDERS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import positions_of
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import BTC, bar, make_book
 from tests.support.cli.commands import CommandResult, quorum
@@ -65,7 +65,7 @@ def ask(kafka: Kafka, name: str, expires_in_s: float = 600.0) -> None:
         quantity=Decimal(3),
         expires_at=time.time_ns() + round(expires_in_s * NS_PER_S),
     )
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     publisher.send(confirmation)
     publisher.confirm()
 
@@ -87,7 +87,7 @@ def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: py
     monkeypatch.setattr("quorum.agents.policy.authority.MAX_DELAY_S", 3600)
     book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
     with sequencing(kafka, book), deciding(kafka, book):
-        publisher, now = Publisher(kafka), time.time_ns()
+        publisher, now = KafkaPublisher(kafka), time.time_ns()
         publisher.send(msgspec.structs.replace(bar(1, 100.0), occurred_at=now, observed_at=now))
         publisher.confirm()
         wait_for(lambda: "already flat" in patiently("control", "trade", "btc", BTC, "flat").err)
@@ -101,7 +101,9 @@ def fill(kafka: Kafka, order: str, side: Side) -> None:
     """Report that the book has traded half a coin."""
     terms: dict[str, Any] = {"quantity": Decimal("0.5"), "price": Decimal(100), "fee": Decimal(0)}
     terms |= {"key": BTC, "order": order, "side": side, "leaves_quantity": Decimal(0)}
-    Publisher(kafka).publish([derived_event(OrderFilled, order, "venue", 0, book="btc", at=time.time_ns(), **terms)])
+    KafkaPublisher(kafka).publish(
+        [derived_event(OrderFilled, order, "venue", 0, book="btc", at=time.time_ns(), **terms)]
+    )
 
 
 def commanded() -> object:
@@ -200,7 +202,7 @@ def flag(kafka: Kafka, text: str, expires_in_s: float) -> None:
         cause=text,
         expires_at=time.time_ns() + round(expires_in_s * NS_PER_S),
     )
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     publisher.send(flagged)
     publisher.confirm()
 

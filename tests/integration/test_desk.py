@@ -21,11 +21,11 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import BY_BOOK, Position, frame_headers
+from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.workers.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
 from tests.support.agents.builders import clock, make_input
@@ -107,7 +107,7 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
 
 @pytest.mark.nightly
 def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
-    last, publisher = publish(kafka, HISTORY, 8), Publisher(kafka)
+    last, publisher = publish(kafka, HISTORY, 8), KafkaPublisher(kafka)
     records = [JournalRecord.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
     desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
     desk.process(records[:10])
@@ -207,9 +207,9 @@ def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, m
     monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
     names = [name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION][: SNAPSHOTS_AT_ONCE + 1]
     books = [msgspec.structs.replace(HISTORY.book, name=name) for name in names]
-    desk = DeskPartition(kafka, PARTITION, books, Publisher(kafka))
+    desk = DeskPartition(kafka, PARTITION, books, KafkaPublisher(kafka))
     for offset in range(2):
-        desk.process([JournalRecord(PARTITION, offset, b"", frame_headers(Position(), 0))])
+        desk.process([JournalRecord(PARTITION, offset, b"", frame_headers(SequencerCheckpoint(), 0))])
     desk._snapshots.finish()
     assert [(each.key() or b"").decode() for each in read_back(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
 
@@ -219,7 +219,7 @@ def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:
     begin = make_input(BookChangeRequested, 0, NEIGHBOR, operator="ann", settings=settings)
     producer = Producer(kafka.producer())
     line = encode(msgspec.structs.replace(begin, book=NEIGHBOR, seq=1))
-    headers = frame_headers(Position({NEIGHBOR: 1}, {}), 1)
+    headers = frame_headers(SequencerCheckpoint({NEIGHBOR: 1}, {}), 1)
     producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
     producer.flush()
     last = publish(kafka, HISTORY, 1)
@@ -234,10 +234,10 @@ def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) 
     events = [begin, *map(clock, range(1, 5))]
     entries = [msgspec.structs.replace(event, book=NEIGHBOR, seq=seq) for seq, event in enumerate(events, start=1)]
     producer = Producer(kafka.producer())
-    first, second = (DeskPartition(kafka, PARTITION, (), Publisher(kafka)) for _ in range(2))
+    first, second = (DeskPartition(kafka, PARTITION, (), KafkaPublisher(kafka)) for _ in range(2))
     desks = [first, second, second, second, first, first]
     for seq, line in enumerate([b"", *map(encode, entries)]):  # the first record contains only a refusal's position
-        headers = frame_headers(Position({NEIGHBOR: seq} if seq else {}, {}), int(bool(line)))
+        headers = frame_headers(SequencerCheckpoint({NEIGHBOR: seq} if seq else {}, {}), int(bool(line)))
         producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
         producer.flush()
         desks[seq].process([JournalRecord(PARTITION, seq, line, headers)])

@@ -20,10 +20,10 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.membership import Membership
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.worker import DeskPartition
 from tests.support.integration.fault_kinds import limit_snapshots
 from tests.support.integration.faults import Result, SessionRunner
@@ -76,7 +76,7 @@ def test_a_desk_logs_a_failed_snapshot_and_continues(
     monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
     limit_snapshots(kafka, 10)
-    desk = DeskPartition(kafka, partition_of(book.name), [book], Publisher(kafka))
+    desk = DeskPartition(kafka, partition_of(book.name), [book], KafkaPublisher(kafka))
     before = _unsaved(book)
     with caplog.at_level(logging.ERROR):
         for seq in range(1, round(PATIENCE_S / 0.1)):
@@ -92,7 +92,7 @@ def test_a_desk_logs_a_failed_snapshot_and_continues(
 
 
 def _record(book: Book, seq: int) -> JournalRecord:
-    headers = frame_headers(Position({book.name: seq}), 1)
+    headers = frame_headers(SequencerCheckpoint({book.name: seq}), 1)
     return JournalRecord(partition_of(book.name), seq - 1, encode(_clock(book, seq)), headers)
 
 

@@ -13,7 +13,7 @@ from quorum.schemas.topics import CONTROL, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPIC
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.topic_watcher import KafkaFollower
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.progress import processed
 from tests.support.patience import PATIENCE_S
 from tests.support.reports.timeline.live_runs import filled
@@ -38,7 +38,9 @@ def publish(kafka: Kafka, run: Run) -> None:
         if (topic := TOPICS_OF[type(entry)][-1]) in read:
             producer.produce(kafka.name(topic), encode(replace(entry, seq=0)), partition=0)
             read[topic] += 1
-        headers = frame_headers(Position({book: entry.seq}, {topic: {"0": n} for topic, n in read.items()}), 1)
+        headers = frame_headers(
+            SequencerCheckpoint({book: entry.seq}, {topic: {"0": n} for topic, n in read.items()}), 1
+        )
         producer.produce(
             kafka.name(JOURNAL), encode(entry), partition=partition_of(book), headers=list(headers), timestamp=1
         )

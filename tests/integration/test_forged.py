@@ -130,7 +130,7 @@ def test_a_misframed_record_holds_up_no_other_partition(kafka: Kafka, monkeypatc
         return len(read) > 1 and not reader.is_behind
 
     topics = [topic for topic in TOPICS if topic.name in (PAPER_FILLS, CONTROL)]
-    with closing(inputs.Inputs(kafka, topics, {}, "earliest")) as reader:
+    with closing(inputs.InputPartitions(kafka, topics, {}, "earliest")) as reader:
         wait_for(has_caught_up)
     assert read == {(CONTROL, 0, encode(pause)), (PAPER_FILLS, 1, b"next")}
     with KafkaLog(kafka).watcher():  # what `quorum status` and `quorum control` read

@@ -16,7 +16,7 @@ from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import LOST_HEADERS, headers_in
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.fuzz.wire import PACKINGS, Raw, RawProducer
 from tests.support.integration.executor import canonical, publish, running, wait_for_fills
@@ -50,7 +50,7 @@ def test_a_book_with_a_gap_in_its_journal_does_not_stop_the_fills_of_its_neighbo
     partition, broken = partition_of(history.book.name), neighbor_of(history.book.name)
     with closing(RawProducer(kafka.bootstrap)) as producer:
         for seq in (1, 3):
-            headers = [(name.encode(), value) for name, value in frame_headers(Position({broken: seq}), 1)]
+            headers = [(name.encode(), value) for name, value in frame_headers(SequencerCheckpoint({broken: seq}), 1)]
             entry = encode(replace(full(ClockTicked), book=broken, seq=seq))
             assert producer.send(kafka.name(JOURNAL), partition, [Raw(entry, None, headers)])  # type: ignore[arg-type]
     publish(kafka, history, Random(7))

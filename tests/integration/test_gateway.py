@@ -34,9 +34,9 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.gateway.gateway import Gateway
+from quorum.streams.workers.gateway.gateway import KafkaGateway
 from tests.support.agents.answers import as_logged
 from tests.support.agents.builders import BTC
 from tests.support.connectors.documents.libraries import PLAYBOOK, reading_book, word_counts
@@ -114,7 +114,7 @@ def with_voters(**voters: Voter) -> Callable[[Book], Mapping[str, Voter]]:
 
 
 def test_two_gateways_share_the_work_and_answer_each_request_once(kafka: Kafka) -> None:
-    pair = [Gateway(kafka, [book()], worker=name) for name in "ab"]
+    pair = [KafkaGateway(kafka, [book()], worker=name) for name in "ab"]
     with running(*pair):
         wait_for(lambda: [len(gateway.partitions) for gateway in pair] == [PARTITIONS // 2] * 2)
         questions = requests(40)
@@ -130,7 +130,7 @@ def test_two_gateways_share_the_work_and_answer_each_request_once(kafka: Kafka) 
 def test_a_hanging_model_times_out_without_delaying_others(kafka: Kafka) -> None:
     questions = requests(20, deadline_s=1.0)
     now = questions[0].observed_at
-    gateway = Gateway(kafka, [book()], voters=with_voters(words=Hanging(), chart=Quick()), clock=lambda: now)
+    gateway = KafkaGateway(kafka, [book()], voters=with_voters(words=Hanging(), chart=Quick()), clock=lambda: now)
     with running(gateway):
         wait_for(lambda: len(gateway.partitions) == PARTITIONS)
         publish(kafka, questions)
@@ -163,7 +163,7 @@ def test_killed_gateways_leave_no_request_unanswered(kafka: Kafka) -> None:
         child.kill()
         assert child.wait() == -signal.SIGKILL
     feed.join()
-    with running(Gateway(kafka, [book()], worker="a", voters=with_voters(words=Quick(), chart=Quick()))):
+    with running(KafkaGateway(kafka, [book()], worker="a", voters=with_voters(words=Quick(), chart=Quick()))):
         found = wait_for_verdicts(kafka, questions)
         wait_for(lambda: lag(kafka) == 0)
     assert {type(verdict) for verdict in found.values()} == {VerdictGiven}
@@ -178,7 +178,7 @@ def test_malformed_requests_go_to_the_dead_letters(kafka: Kafka) -> None:
         producer.produce(kafka.name(REQUESTS), partition=0, key=b"bad", value=value)
     producer.flush()
     publish(kafka, questions)
-    with running(Gateway(kafka, [book()])):
+    with running(KafkaGateway(kafka, [book()])):
         wait_for_verdicts(kafka, questions)
         wait_for(lambda: lag(kafka) == 0)
     letters = cast("list[RecordRefused]", published(kafka, DEAD_LETTERS))
@@ -191,7 +191,7 @@ def test_a_rehearsal_gives_the_same_verdicts_as_a_replay(kafka: Kafka) -> None:
     questions = [request(number, model) for number in range(20) for model in ("words", "chart")]
     publish(kafka, questions)
     rules = book()
-    with running(Gateway(kafka, [rules], rehearsal=RecordedVerdicts())):
+    with running(KafkaGateway(kafka, [rules], rehearsal=RecordedVerdicts())):
         found = wait_for_verdicts(kafka, questions)
     replay = ReplayGateway(rules, RecordedVerdicts(), offline_voters(rules))
     assert [encode(found[question.id]) for question in questions] == [
@@ -202,7 +202,7 @@ def test_a_rehearsal_gives_the_same_verdicts_as_a_replay(kafka: Kafka) -> None:
 def test_a_python_voter_runs_only_once_this_machine_trusts_it(kafka: Kafka, tmp_path: Path) -> None:
     ran = tmp_path / "ran"
     own = book_with(f"open({str(ran)!r}, 'w').close()\ndef vote(question): return {BUY}")
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
 
     def ask(name: str) -> VerdictGiven | VerdictFailed:
         now = time.time_ns()
@@ -211,7 +211,7 @@ def test_a_python_voter_runs_only_once_this_machine_trusts_it(kafka: Kafka, tmp_
         publisher.confirm()
         return wait_for_verdicts(kafka, [asked])[name]
 
-    with running(Gateway(kafka, [own])):
+    with running(KafkaGateway(kafka, [own])):
         refused = ask("before")
         assert isinstance(refused, VerdictFailed)
         assert "is not trusted on this machine" in refused.detail
@@ -226,8 +226,8 @@ def test_a_python_voter_runs_only_once_this_machine_trusts_it(kafka: Kafka, tmp_
 def test_a_search_in_documents_is_answered(kafka: Kafka, tmp_path: Path) -> None:
     now = time.time_ns()
     search = replace(full(PassagesRequested), book="book", key=BTC, observed_at=now, deadline_at=now + 600 * NS_PER_S)
-    with word_counts(), running(Gateway(kafka, [reading_book(tmp_path)])):
-        Publisher(kafka).publish([search])
+    with word_counts(), running(KafkaGateway(kafka, [reading_book(tmp_path)])):
+        KafkaPublisher(kafka).publish([search])
         wait_for(lambda: bool(verdicts(kafka)) and lag(kafka) == 0)
     [found] = published(kafka, "verdicts")
     assert isinstance(found, PassagesRetrieved)

@@ -13,7 +13,7 @@ from quorum.schemas.topics import PAPER_FILLS, TOPICS
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.sequencer import inputs
-from quorum.streams.workers.sequencer.inputs import Inputs
+from quorum.streams.workers.sequencer.inputs import InputPartitions
 from tests.support.integration.forging import forge
 from tests.support.patience import PATIENCE_S, wait_for
 
@@ -24,12 +24,12 @@ def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(
     monkeypatch.setattr(inputs, "CHECK_EVERY_S", 0.2)
     topics, values = [topic for topic in TOPICS if topic.name == PAPER_FILLS], list[bytes | None]()
 
-    def has_read(reader: Inputs, value: bytes) -> bool:
+    def has_read(reader: InputPartitions, value: bytes) -> bool:
         values.extend(record.value for record, _ in reader.poll(0.1))
         return value in values
 
     forge(kafka, PAPER_FILLS, 0, b"1", b"2", b"3")
-    with closing(Inputs(kafka, topics, {}, "earliest")) as reader:
+    with closing(InputPartitions(kafka, topics, {}, "earliest")) as reader:
         wait_for(lambda: has_read(reader, b"3"))
         admin, name = AdminClient(kafka.client()), kafka.name(PAPER_FILLS)
         admin.delete_topics([name])[name].result(PATIENCE_S)
@@ -37,5 +37,5 @@ def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(
             wait_for(lambda: has_read(reader, b"new"))
     wait_for(lambda: bool(create_topics(kafka)))
     forge(kafka, PAPER_FILLS, 0, b"new")
-    with closing(Inputs(kafka, topics, {PAPER_FILLS: {"0": 3}}, "earliest")) as reader:
+    with closing(InputPartitions(kafka, topics, {PAPER_FILLS: {"0": 3}}, "earliest")) as reader:
         wait_for(lambda: has_read(reader, b"new"))

@@ -12,7 +12,7 @@ from msgspec import structs
 
 from quorum.archive.lake import records as lake_records
 from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.codec import decode_own, encode
@@ -96,7 +96,7 @@ def archive(kafka: Kafka, store: FolderStore) -> dict[tuple[str, int], list[Kafk
     found = {}
     for (topic, partition), (low, high) in bounds_of(kafka, PLACES).items():
         records = found[topic, partition] = held(kafka, topic, partition)
-        chain = Chain(store, topic, partition)
+        chain = ManifestChain(store, topic, partition)
         for first in range(low, high, SEGMENT):
             next_ = chain.plan(first, min(high, first + SEGMENT))
             chain.commit(first, next_, [record for record in records if first <= record.offset < next_])

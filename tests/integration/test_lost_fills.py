@@ -37,7 +37,7 @@ from quorum.streams.transports.kafka.reading import (
 )
 from quorum.streams.transports.kafka.records import is_already_journaled
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.executor.account_checks import reconciliation
 from quorum.streams.workers.executor.signatures import Signer
 from quorum.streams.workers.executor.topics import FencedLog, history
@@ -45,7 +45,7 @@ from quorum.streams.workers.lake.fills import Completed, complete_fills
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.writer import Journal
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.connectors.venues.rig import PRICE, SPOT
 from tests.support.integration.alerts import alerts
 from tests.support.integration.lakes import archiving, in_lake
@@ -73,7 +73,7 @@ def prepare(kafka: Kafka, left: str, frames: Frames) -> None:
     producer, seq = Producer(kafka.producer()), 0
     for ids, read in frames:
         lines = [encode(replace(each, seq=(seq := seq + 1))) for each in answers(ids)]
-        position = Position({BOOK.name: seq}, {FILLS: {str(N): read}}, {BOOK.name: ("a",)})
+        position = SequencerCheckpoint({BOOK.name: seq}, {FILLS: {str(N): read}}, {BOOK.name: ("a",)})
         headers = frame_headers(position, len(lines))
         producer.produce(kafka.name(JOURNAL), pack(lines), partition=N, headers=headers)
     assert producer.flush(PATIENCE_S) == 0
@@ -266,7 +266,7 @@ def test_an_answer_in_another_partition_keeps_no_executor_from_starting(kafka: K
 
 
 def test_a_position_that_only_the_desk_knows_is_no_agreement(kafka: Kafka) -> None:
-    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine = MatchingEngine([SPOT], {"USDT": BOOK.cash})
     engine.set_price(SPOT.instrument, PRICE)
     for held, agrees in [(2, False), (0, True)]:
         as_desk(kafka, BOOK, JournalProcessed, gross_quantity=Decimal(held))

@@ -23,7 +23,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.ops.status import status_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.registry import loaded_registry
@@ -149,7 +149,7 @@ def test_the_archiver_goes_on_without_a_topic_and_with_it(kafka: Kafka, tmp_path
 @pytest.mark.nightly
 def test_a_command_names_its_missing_topic(kafka: Kafka) -> None:
     delete_topics(kafka, [CONTROL])
-    with closing(Publisher(kafka)) as publisher:
+    with closing(KafkaPublisher(kafka)) as publisher:
         publisher.send(KillSwitchPulled(id="1", key="alpha", occurred_at=1, observed_at=1, operator="ann"))
         with pytest.raises(KafkaError, match=f"no topic {kafka.name(CONTROL)}"):
             publisher.poll(PATIENCE_S)

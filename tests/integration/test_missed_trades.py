@@ -24,10 +24,10 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.embedded.executor import DriverLog
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.executor.driver import Driver, Log
+from quorum.streams.workers.executor.driver import Driver, ExecutorLog
 from quorum.streams.workers.executor.topics import FencedLog
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.connectors.venues.rig import PRICE, SPOT
 from tests.support.pinned import pinned
 from tests.support.streams.accounts import KEYS, REAL_BOOK
@@ -41,7 +41,7 @@ def test_a_trade_is_booked_once(
 ) -> None:
     (tmp_path / "real.yaml").write_text(yaml.safe_dump(pinned(REAL_BOOK)))
     book, embedded, now = load_book(tmp_path / "real.yaml"), EmbeddedLog(tmp_path / "real"), time.time_ns()
-    engine = Engine([SPOT], {"USDT": book.cash})
+    engine = MatchingEngine([SPOT], {"USDT": book.cash})
     engine.set_price(SPOT.instrument, PRICE)
     venue = DirectVenue(engine)
     vars(venue)["trades"] = lambda *_: []
@@ -49,7 +49,7 @@ def test_a_trade_is_booked_once(
     monkeypatch.setattr("quorum.cli.venue.inspecting.log_of", lambda _: KafkaLog(kafka) if on_kafka else embedded)
     monkeypatch.setattr("quorum.cli.venue.inspecting.cluster", lambda: kafka)
 
-    def own_log() -> Log:
+    def own_log() -> ExecutorLog:
         if on_kafka:
             return FencedLog(kafka, "real", "test", KEYS[SECRET])
         return DriverLog(embedded.store, time.time_ns, "test")

@@ -30,7 +30,7 @@ from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.rundir import RunDir
 from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.postgres.database import connect
 from quorum.streams.workers.postgres.projector import Projector
 from quorum.streams.workers.postgres.tables import Tables
@@ -116,7 +116,7 @@ def publish(kafka: Kafka, share: float = 1, *, log: dict[str, list[bytes]] = LOG
             if topic == "journal":
                 last = json.loads(frame[-1])
                 partition = partition_of(last["book"])
-                headers = frame_headers(Position({last["book"]: last["seq"]}), len(frame))
+                headers = frame_headers(SequencerCheckpoint({last["book"]: last["seq"]}), len(frame))
             producer.produce(kafka.name(topic), pack(frame), partition=partition, headers=headers)
     producer.flush(PATIENCE_S)
     (producer.commit_transaction if commit else producer.abort_transaction)(PATIENCE_S)

@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S, Event, market
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.streams.hosting.agent_parts import ProcessingPart
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.comprehend import KafkaSpending, comprehend_windows
 from quorum.streams.workers.feeds.windows import Windows
@@ -64,7 +64,7 @@ def quotes(at: int) -> Iterator[Event]:
 
 
 def send(kafka: Kafka, events: Iterable[Event]) -> None:
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     for event in events:
         publisher.send(event)
     publisher.confirm()
@@ -153,7 +153,7 @@ def test_killed_workers_neither_lose_nor_change_bars(kafka: Kafka, tmp_path: Pat
 def send_in_time(kafka: Kafka, events: Sequence[Event]) -> None:
     """Send events with the timestamps that a live producer would have given their records."""
     times = (event.observed_at for event in events)
-    Publisher(kafka, lambda: next(times)).publish(events)
+    KafkaPublisher(kafka, lambda: next(times)).publish(events)
 
 
 def hours_ago(hours: int) -> int:

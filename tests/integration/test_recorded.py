@@ -24,7 +24,7 @@ from confluent_kafka import Consumer, TopicPartition
 
 from deploy.kafka.broker import Broker
 from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
@@ -86,7 +86,7 @@ INPUT_TOPICS = ("ticks", "bars", "tweets", "news", "control")
 class Recording(NamedTuple):
     """Files in the shared data, and their import settings."""
 
-    settings: Settings
+    settings: ImportSettings
     files: Sequence[str]
 
 
@@ -105,25 +105,29 @@ PERP, SPOT, BTC, ETH, UNNAMED = (
 )
 RECORDINGS = {
     "binance-2024": [
-        Recording(Settings(kind="ticks", instrument=PERP), ["ticks/binance_usdm_btcusdt_20240808_trades.parquet"]),
         Recording(
-            Settings(kind="ticks", instrument=SPOT),
+            ImportSettings(kind="ticks", instrument=PERP), ["ticks/binance_usdm_btcusdt_20240808_trades.parquet"]
+        ),
+        Recording(
+            ImportSettings(kind="ticks", instrument=SPOT),
             [f"ticks/binance_spot_btcusdt_20240808_{kind}.parquet" for kind in ("trades", "bookticker")],
         ),
     ],
     "pair-2018": [
-        Recording(Settings(kind="bars", instrument=BTC, **APRIL_2018), ["bars/bitfinex_btcusd_1m_2018.parquet"]),
-        Recording(Settings(kind="bars", instrument=ETH, **APRIL_2018), ["bars/bitfinex_ethusd_1m_2018.parquet"]),
+        Recording(ImportSettings(kind="bars", instrument=BTC, **APRIL_2018), ["bars/bitfinex_btcusd_1m_2018.parquet"]),
+        Recording(ImportSettings(kind="bars", instrument=ETH, **APRIL_2018), ["bars/bitfinex_ethusd_1m_2018.parquet"]),
         Recording(
-            Settings(kind="tweets", key=BTC, source="account_bitcoin", **APRIL_2018),
+            ImportSettings(kind="tweets", key=BTC, source="account_bitcoin", **APRIL_2018),
             ["text/tweets_stream_bitcoin_20180416_17.jsonl.gz", "text/tweets_account_bitcoin.jsonl.gz"],
         ),
     ],
     "perp-2022": [
         Recording(
-            Settings(kind="bars", instrument=UNNAMED, **JANUARY_2022), ["bars/btc-perp_1m_20211231_20220201.csv"]
+            ImportSettings(kind="bars", instrument=UNNAMED, **JANUARY_2022), ["bars/btc-perp_1m_20211231_20220201.csv"]
         ),
-        Recording(Settings(kind="news", key=UNNAMED, **JANUARY_2022), ["text/cryptonews_2021_10_to_2022_04.jsonl.gz"]),
+        Recording(
+            ImportSettings(kind="news", key=UNNAMED, **JANUARY_2022), ["text/cryptonews_2021_10_to_2022_04.jsonl.gz"]
+        ),
     ],
 }
 OFFLINE = {kind: {"kind": kind, "latency_ms": 5} for kind in ("vader", "finance", "trend")}

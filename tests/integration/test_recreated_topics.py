@@ -19,8 +19,8 @@ from quorum.streams.kafka_log import KafkaLog, KafkaTail
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.workers.executor.worker import Halts
-from quorum.streams.workers.sequencer.inputs import Inputs
+from quorum.streams.workers.executor.worker import KafkaHalts
+from quorum.streams.workers.sequencer.inputs import InputPartitions
 from quorum.streams.workers.sequencer.intake import Intake
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import COMMANDS
@@ -70,8 +70,8 @@ def test_no_reader_stays_deaf_on_a_broker_that_was_restarted(make_broker: Callab
     broker.kill()
     broker.start()  # this raises the leader's epoch above that of a new topic
     with (
-        closing(Halts(kafka, ALPHA.name)) as halts,
-        closing(Inputs(kafka, COMMANDS, {}, "earliest")) as inputs,
+        closing(KafkaHalts(kafka, ALPHA.name)) as halts,
+        closing(InputPartitions(kafka, COMMANDS, {}, "earliest")) as inputs,
         closing(KafkaTail(kafka, CONTROL, "", 0)) as tail,
     ):
         send(kafka, [command("old")])

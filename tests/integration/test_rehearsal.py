@@ -9,8 +9,8 @@ import pytest
 
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
 from quorum.streams.rehearsal.run import rehearse
@@ -40,9 +40,9 @@ def check_rehearsal(broker: Kafka, tmp_path: Path, path: Path, archive: Path, mi
     book = load_book(path)
     first = open_archive(archive, book, None, None).span[0]
     end_ns = None if minutes is None else first + minutes * NS_PER_MIN
-    settings = Settings(archive=archive, out=tmp_path / "local", end_ns=end_ns, report=False)
-    local = Run(book, settings).run(lambda _: None)
-    staged = Settings(archive=archive, out=tmp_path / "kafka", end_ns=end_ns)
+    settings = BacktestOptions(archive=archive, out=tmp_path / "local", end_ns=end_ns, report=False)
+    local = RunningReplay(book, settings).run(lambda _: None)
+    staged = BacktestOptions(archive=archive, out=tmp_path / "kafka", end_ns=end_ns)
     done = rehearse(broker, book, staged, lambda _: None, threading.Event())
     for line in sorted((tmp_path / "local" / "log").iterdir()):
         assert (tmp_path / "kafka" / "log" / line.name).read_bytes() == line.read_bytes(), line.name

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.code_version import Software
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
@@ -31,18 +31,18 @@ from quorum.schemas.topics import (
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.admin import add_partitions, delete_topics
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, read_back, read_events
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import OFFSET, Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import OFFSET, SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.snapshots import PIECE
 from quorum.streams.workers.desk.worker import DeskPartition
 from quorum.streams.workers.lake.restore import restore
 from quorum.streams.workers.lake.segments import check_history
 from quorum.streams.workers.paper.account import Offsets, PaperBook
-from quorum.streams.workers.sequencer.entries import Entries
+from quorum.streams.workers.sequencer.entries import JournalNumbering
 from tests.support.archive.lake.lakes import START_NS, fill, kafka_record, pause, segments
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
 from tests.support.integration.session import write_live_book
@@ -64,7 +64,7 @@ class Life:
         for minute, entries in enumerate(self._journal()):
             for event in (*host.feed(entries), host.processed()):
                 self._add(event)
-            position = Position({BOOK: host.seq}, {TARGETS: {str(N): 7}, FILLS: {str(N): 7}})
+            position = SequencerCheckpoint({BOOK: host.seq}, {TARGETS: {str(N): 7}, FILLS: {str(N): 7}})
             headers, value = packed(frame_headers(position, len(entries))), pack([*map(encode, entries)])
             self.topics[JOURNAL].append(KafkaRecord(2 * minute, host.now // NS_PER_MS, 1, None, headers, value))
             if minute and minute % 10 == 0:
@@ -74,7 +74,7 @@ class Life:
                 self._add(account.saved(Offsets(journal=2 * minute + 1, progress=minute + 1, fills=1)))
 
     def _journal(self) -> Iterator[list[Event]]:
-        journal = Entries()
+        journal = JournalNumbering()
         request = replace(change_request(self._book, "test"), occurred_at=START_NS, observed_at=START_NS)
         yield [journal.entry(request, BOOK)]
         for minute in range(1, MINUTES + 1):
@@ -89,7 +89,7 @@ class Life:
     def archive(self, last_minutes: dict[str, int]) -> FolderStore:
         for topic, records in self.topics.items():
             kept = [each for each in records if minute_of(each) <= last_minutes.get(topic, MINUTES)]
-            Chain(self.store, topic, 0 if topic == "alerts" else N).commit(0, kept[-1].offset + 1, kept)
+            ManifestChain(self.store, topic, 0 if topic == "alerts" else N).commit(0, kept[-1].offset + 1, kept)
         return self.store
 
 
@@ -118,14 +118,14 @@ def test_the_desk_publishes_what_the_lake_lacks_and_little_more(
     assert minutes(kafka, SNAPSHOTS) == [*range(snapshot - 60, snapshot + 1, 10)]
     assert (minutes(kafka, ACCOUNTS)[-1], minutes(kafka, PROGRESS)[-1]) == (account, progress)
 
-    DeskPartition(kafka, N, (), Publisher(kafka)).process(map(JournalRecord.of, read_back(kafka, JOURNAL, N, 0)))
+    DeskPartition(kafka, N, (), KafkaPublisher(kafka)).process(map(JournalRecord.of, read_back(kafka, JOURNAL, N, 0)))
     lived = [
         decode_own(x.value or b"").id for x in life.topics[PORTFOLIO] if minute_of(x) <= ends.get(JOURNAL, MINUTES)
     ]
     published = [each.id for each in read_events(kafka, PORTFOLIO, N, Event)]
     assert ([*dict.fromkeys(published)], len(published) - len(lived)) == (lived, repeated)
     for topic in (SNAPSHOTS, PROGRESS, JOURNAL):  # an archiver can continue
-        (chain := Chain(life.store, topic, N)).next()
+        (chain := ManifestChain(life.store, topic, N)).next()
         check_history(kafka, chain, topic, N)
 
 

@@ -26,16 +26,16 @@ from quorum.schemas.topics import JOURNAL, PAPER_FILLS
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
-from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
 from quorum.streams.workers.desk.worker import DeskPartition
 from quorum.streams.workers.paper.executor import PaperExecutor
-from quorum.streams.workers.sequencer.entries import Entries
+from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import BTC, TRADING_RULES
@@ -105,7 +105,7 @@ def script(start: int) -> Iterator[Step]:
 def play_embedded(event_log: EmbeddedLog, start: int) -> list[Step]:
     """Play the script with the book's real voters, and return it with their verdicts."""
     rig, recorded = Rig(event_log, start), list[Step]()
-    gateway = Gateway(event_log, lambda: rig.now, [BOOK])
+    gateway = EmbeddedGateway(event_log, lambda: rig.now, [BOOK])
     verdicts: list[Event] = []
 
     def play(at: int, event: Event | None) -> None:
@@ -145,7 +145,7 @@ class Roles:
 
     def __init__(self, kafka: Kafka, now: int, stack: ExitStack) -> None:
         self.now, self._released_at, partition = now, 0, partition_of(BOOK.name)
-        self._publisher, self._sent = Publisher(kafka, lambda: self.now), 0
+        self._publisher, self._sent = KafkaPublisher(kafka, lambda: self.now), 0
         self._registry = stack.enter_context(closing(Registry(KafkaLog(kafka))))
         self._sequencer = Sequencer(
             kafka, partition, self._registry, start="earliest", clock=lambda: self.now, latest=lambda: self.now
@@ -198,15 +198,15 @@ def _same_moments(monkeypatch: pytest.MonkeyPatch) -> None:
 
     Otherwise Kafka has more clock events, since its sequencer cannot ask the desk.
     """
-    append, end_moment = Entries.append, Entries.end_moment
+    append, end_moment = JournalNumbering.append, JournalNumbering.end_moment
 
-    def append_and_end(self: Entries, event: Event, book: str, now: int, entries: list[Event]) -> None:
+    def append_and_end(self: JournalNumbering, event: Event, book: str, now: int, entries: list[Event]) -> None:
         append(self, event, book, now, entries)
         if type(event) is not ClockTicked:
             end_moment(self, book, entries)
 
-    monkeypatch.setattr(Entries, "append", append_and_end)
-    monkeypatch.setattr(Entries, "end_moment", lambda *_: None)
+    monkeypatch.setattr(JournalNumbering, "append", append_and_end)
+    monkeypatch.setattr(JournalNumbering, "end_moment", lambda *_: None)
 
 
 def test_an_embedded_log_and_kafka_decide_the_same(kafka: Kafka) -> None:

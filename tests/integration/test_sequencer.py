@@ -20,7 +20,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back, read_events
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.sequencer.registry import Registry
@@ -184,7 +184,7 @@ def send_until(kafka: Kafka, make: Callable[[], Event], is_done: Callable[[], bo
 
 def answer(kafka: Kafka, kind: type[BookChanged | BookRetired], book: Book, **fields: str) -> None:
     """Answer like the book's desk."""
-    now, publisher = time.time_ns(), Publisher(kafka)
+    now, publisher = time.time_ns(), KafkaPublisher(kafka)
     envelope = {"id": f"answer-{now}", "key": book.name, "occurred_at": now, "observed_at": now, "book": book.name}
     publisher.send(msgspec.convert(envelope | fields | {"type": kind.__name__}, kind))
     publisher.confirm()

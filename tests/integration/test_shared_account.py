@@ -18,10 +18,10 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.executor.topics import history
-from quorum.streams.workers.executor.worker import Halts
+from quorum.streams.workers.executor.worker import KafkaHalts
 from tests.support.connectors.venues.rig import SPOT
 from tests.support.integration.venues import trading
 from tests.support.patience import PATIENCE_S
@@ -33,13 +33,13 @@ WAIT = "--wait", str(PATIENCE_S)
 
 def first_kills(kafka: Kafka, book: Book, now: int) -> list[Halt]:
     """Return the kills that a new executor knows of before its first call to the venue."""
-    with closing(Halts(kafka, book.name)) as halts:
+    with closing(KafkaHalts(kafka, book.name)) as halts:
         return list(halts.poll(book, now))
 
 
 def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None:
     book, now = parse_book(REAL_BOOK), time.time_ns()
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     for key, minutes in (("other", 0), ("real", 60), ("real", -61), ("real", -1)):
         at = now + minutes * NS_PER_MIN
         publisher.send(KillSwitchPulled(id=f"{key}{minutes}", key=key, occurred_at=at, observed_at=at, operator="ann"))
@@ -88,7 +88,7 @@ def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_p
 
 def test_a_restarted_executor_leaves_a_kill_to_a_desk_that_has_passed_it(kafka: Kafka) -> None:
     book, now = parse_book(REAL_BOOK), time.time_ns()
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     for at in (now - 3 * NS_PER_MIN, now - NS_PER_MIN):
         publisher.send(KillSwitchPulled(id=str(at), key="real", occurred_at=at, observed_at=at, operator="ann"))
     passed = now - 2 * NS_PER_MIN

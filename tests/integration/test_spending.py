@@ -38,7 +38,7 @@ from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.alerts.events import kind_of
 from quorum.streams.workers.gateway.call_logs import CallLog
-from quorum.streams.workers.gateway.gateway import GROUP, Gateway
+from quorum.streams.workers.gateway.gateway import GROUP, KafkaGateway
 from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW
 from tests.support.agents.answers import as_logged
 from tests.support.connectors.models.asking import PRICES
@@ -100,8 +100,8 @@ def publish(kafka: Kafka, *questions: VerdictRequested) -> None:
     producer.flush()
 
 
-def gateway(kafka: Kafka, call: Call, *books: Book, health: Health | None = None) -> Gateway:
-    return Gateway(kafka, books or [paid_book()], outside=fake_paid_clients(call), health=health)
+def gateway(kafka: Kafka, call: Call, *books: Book, health: Health | None = None) -> KafkaGateway:
+    return KafkaGateway(kafka, books or [paid_book()], outside=fake_paid_clients(call), health=health)
 
 
 def calls(kafka: Kafka) -> list[ModelCallStarted | ModelCallEnded]:
@@ -157,7 +157,7 @@ def test_logs_the_full_cost_of_model_calls_over_http(kafka: Kafka, monkeypatch: 
         settings = msgspec.convert(fields, ModelSettings)
         book = msgspec.structs.replace(paid_book(), models={"a": settings, "c": settings})
         question = ask(0)
-        with running(Gateway(kafka, [book])):
+        with running(KafkaGateway(kafka, [book])):
             publish(kafka, question)
             (verdict,) = wait_for_verdicts(kafka, [question]).values()
     assert isinstance(verdict, VerdictGiven)

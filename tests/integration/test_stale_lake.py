@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event
@@ -25,7 +25,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start, change_request
 from quorum.streams.ops.command_signing import public_key, signed
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.lake.backlog import backlogs
@@ -63,14 +63,14 @@ class Scene:
         return entries
 
     def decide(self, request: Event) -> None:
-        Publisher(self.kafka).publish([*self._host.feed(self.sequence(request)), self._host.processed()])
+        KafkaPublisher(self.kafka).publish([*self._host.feed(self.sequence(request)), self._host.processed()])
 
     def recovered(self) -> Start:
         event_log = KafkaLog(self.kafka)
         return starts_of(event_log, loaded_registry(event_log), [self.loose])[0]
 
     def archive(self, topic: str) -> None:
-        chain, records = Chain(self.store, topic, N), on_kafka(self.kafka, topic, N)
+        chain, records = ManifestChain(self.store, topic, N), on_kafka(self.kafka, topic, N)
         first = chain.next() or 0
         chain.commit(first, records[-1].offset + 1, [each for each in records if each.offset >= first])
 
@@ -165,7 +165,7 @@ def test_a_recreated_topic_is_refused_after_it_has_outgrown_the_lake(
 def test_a_chain_continues_after_a_merge_a_restore_and_retention(kafka: Kafka, tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
     TextPublisher(kafka, Random(1)).ticks(10, partition=0)
-    chain, records = Chain(store, "ticks", 0), on_kafka(kafka, "ticks", 0)
+    chain, records = ManifestChain(store, "ticks", 0), on_kafka(kafka, "ticks", 0)
     chain.commit(0, 5, records[:5])
     chain.commit(5, 10, records[5:])
     assert compact(store, "ticks", 0, time.time_ns()).merges
@@ -182,7 +182,7 @@ def test_only_a_compacted_topic_may_lack_archived_records(kafka: Kafka, tmp_path
     records = [KafkaRecord(offset, time.time_ns() // 10**6, 1, b"k", b"", b"x") for offset in range(4)]
     with closing(Writer(kafka, topic, 0, 0)) as writer:
         list(writer.write([records[0], records[3]], 4))
-    chain = Chain(FolderStore(tmp_path), topic, 0)
+    chain = ManifestChain(FolderStore(tmp_path), topic, 0)
     chain.commit(0, 3, records[:3])
     with nullcontext() if topic == PROGRESS else pytest.raises(StoreError, match="recreated"):
         check_history(kafka, chain, topic, 0)

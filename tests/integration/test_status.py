@@ -24,7 +24,7 @@ from quorum.streams.ops.overview import NEWEST
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.admin import delete_topics
 from quorum.streams.transports.kafka.lag import JournalLag, bounds_of
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import quorum
 from tests.support.integration.threads import BOOK, PARTITION, decide, deciding, sequencing
@@ -90,7 +90,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
         assert (before.state(before.entry_at), before.alert, before.lag) == ("no prices", None, 0)
         assert before.state(time.time_ns() + 11 * NS_PER_S) == "no worker"
         with sequencing(kafka):
-            publisher = Publisher(kafka)
+            publisher = KafkaPublisher(kafka)
             publisher.send(pause(1))
             publisher.send(msgspec.structs.replace(full(AlertRaised), book="btc", key="btc", text="look"))
             publisher.send(msgspec.structs.replace(full(ConfirmationRequested), id="c1", book="btc", key="btc"))
@@ -106,7 +106,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
 
 @pytest.mark.nightly
 def test_lists_books_without_a_worker_and_retired_ones_on_request(kafka: Kafka) -> None:
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     changed, retired = full(BookChanged), full(BookRetired)
     for name, seq, event in (("new", 1, changed), ("old", 1, changed), ("old", 2, retired)):
         publisher.send(msgspec.structs.replace(event, id=f"{name}{seq}", book=name, key=name, seq=seq))
@@ -119,7 +119,7 @@ def test_lists_books_without_a_worker_and_retired_ones_on_request(kafka: Kafka) 
 
 
 def test_reads_far_enough_back_for_the_profit_since_midnight(kafka: Kafka) -> None:
-    publisher, now = Publisher(kafka), time.time_ns()
+    publisher, now = KafkaPublisher(kafka), time.time_ns()
     midnight = now - now % NS_PER_DAY
     for seq, (at, profit) in enumerate([(midnight - NS_PER_DAY // 2, 10), (midnight, 30), *[(now, 25)] * 20], 1):
         marked = msgspec.structs.replace(full(EquityMarked), id=f"m{seq}", book="btc", key="btc", seq=seq)
@@ -135,7 +135,7 @@ def test_marks_an_overview_of_only_the_newest_records_as_partial(kafka: Kafka) -
     with sequencing(kafka):
         pass
     decide(kafka)
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     for number in range(6):
         confirmation = msgspec.structs.replace(full(ConfirmationRequested), book="btc", key="btc")
         publisher.send(msgspec.structs.replace(confirmation, id=f"c{number}", proposal=f"c{number}"))
@@ -168,7 +168,7 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
     assert lag.reason() == "no journal partition is assigned"
     with sequencing(kafka):
         pass
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     with sequencing(kafka) as sequencer:
         for number in range(12):
             entries = sequencer.entries

@@ -11,8 +11,8 @@ import pytest
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.trust import is_trusted, trust_folder
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
@@ -57,9 +57,9 @@ def write_book(folder: Path, answer: str) -> Book:
 def test_a_rule_with_limit_entries_writes_the_same_log_on_kafka(broker: Kafka, tmp_path: Path) -> None:
     book = write_book(tmp_path, "Want(LONG, limit=bar.low, stop=bar.low * 0.998) if strength < 50 else FLAT")
     end_ns = open_archive(ARCHIVE, book).span[0] + 45 * NS_PER_MIN
-    settings = Settings(archive=ARCHIVE, out=tmp_path / "local", end_ns=end_ns, report=False)
-    local = Run(book, settings).run(lambda _: None)
-    staged = Settings(archive=ARCHIVE, out=tmp_path / "kafka", end_ns=end_ns)
+    settings = BacktestOptions(archive=ARCHIVE, out=tmp_path / "local", end_ns=end_ns, report=False)
+    local = RunningReplay(book, settings).run(lambda _: None)
+    staged = BacktestOptions(archive=ARCHIVE, out=tmp_path / "kafka", end_ns=end_ns)
     assert rehearse(broker, book, staged, lambda _: None, threading.Event()).log_sha256 == local.log_sha256
     run = RunDir(staged.out)
     limits = {order.id for order in run.events("orders", OrderRequested) if order.order_type == "limit"}

@@ -27,9 +27,9 @@ from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.reading import bounds, read_back
 from quorum.streams.transports.kafka.settings import MIN_MESSAGE_BYTES, Kafka, partition_of
-from quorum.streams.transports.kafka.topic_check import SettingsWatch, check_topics, refuse_first_start
+from quorum.streams.transports.kafka.topic_check import TopicSettingsWatch, check_topics, refuse_first_start
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
-from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.snapshots import Snapshots, restore
 from tests.support.cli.commands import quorum
 from tests.support.connectors.receivers import HttpReceiver, running
@@ -73,7 +73,7 @@ def alter(kafka: Kafka, topic: str, setting: str, value: str | None) -> None:
     wait_for(lambda: setting_of(kafka, topic, setting) != before)
 
 
-def write_journal(kafka: Kafka, value: bytes, position: Position) -> None:
+def write_journal(kafka: Kafka, value: bytes, position: SequencerCheckpoint) -> None:
     with transaction(open_transactions(kafka, "test", compression_type="lz4")) as producer:
         producer.produce(kafka.name(JOURNAL), value, None, partition_of("old"), headers=frame_headers(position, 0))
     wait_for_commits(kafka, JOURNAL)
@@ -97,13 +97,13 @@ def test_unsafe_settings_stop_a_first_start_but_no_restart(small: Kafka, caplog:
     with pytest.raises(KafkaError, match=re.escape(f"{expiring}. Also, {compacted}")):
         refuse_first_start(small)
 
-    write_journal(small, b"", Position({"old": 1}))
+    write_journal(small, b"", SequencerCheckpoint({"old": 1}))
     refuse_first_start(small)
     KafkaLog(small).admit(["old"])
     with pytest.raises(KafkaError, match="the new book new cannot start"):
         KafkaLog(small).admit(["old", "new"])
 
-    watch = SettingsWatch(small).turns()
+    watch = TopicSettingsWatch(small).turns()
     next(watch), next(watch)
     assert [each.message for each in caplog.records if each.levelname == "ERROR"] == [expiring, compacted]
     assert REGISTRY.get_sample_value("quorum_topic_settings_unsafe") == 3
@@ -123,7 +123,9 @@ def test_the_largest_records_fit_into_one_mebibyte(small: Kafka) -> None:
     partition, random = partition_of("old"), Random(1)
     books, entry = [f"{n:063}" for n in range(100)], random.randbytes(MAX_RECORD_BYTES + 100)
     offsets = {each.name: {str(n): 10**12 for n in range(32)} for each in TOPICS if each.is_input}
-    write_journal(small, entry, Position(dict.fromkeys(books, 10**12), offsets, dict.fromkeys(books, ("x" * 64,) * 3)))
+    write_journal(
+        small, entry, SequencerCheckpoint(dict.fromkeys(books, 10**12), offsets, dict.fromkeys(books, ("x" * 64,) * 3))
+    )
     assert [each.value() for each in read_back(small, JOURNAL, partition, 0)] == [entry]
 
     snapshots, large, smaller, holder = Snapshots(small), random.randbytes(3_000_000), random.randbytes(10**6), Holder()

@@ -29,16 +29,16 @@ from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka import transactions
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.executor import live_executor, topics
 from quorum.streams.workers.executor.request_copies import Copier
 from quorum.streams.workers.executor.topics import FencedLog, history
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.server import serve
 from tests.support.agents.executor.invariants import check_placements
 from tests.support.connectors.venues.rig import PRICE, SPOT
@@ -166,9 +166,9 @@ def test_requests_are_copied_once_and_outlast_their_topic(
     monkeypatch.setattr(topics, "MAX_RECORDS", 1)
     old = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)
     new, log = replace(old, id="new"), FencedLog(kafka, "real", "test", "secret")
-    Publisher(kafka).publish([old, old, replace(old, id="other", instrument="BTC/USDT@other")])
+    KafkaPublisher(kafka).publish([old, old, replace(old, id="other", instrument="BTC/USDT@other")])
     log.read()
-    Publisher(kafka).publish([new])
+    KafkaPublisher(kafka).publish([new])
     with closing(log.new_orders()) as orders:
         assert orders.poll(PATIENCE_S) == [new]
     answers = [replace(sparse(OrderAccepted), book="real", key=SPOT.instrument)] * is_answered
@@ -187,7 +187,7 @@ def test_a_forged_copy_is_left_out_and_reported_once(kafka: Kafka) -> None:
     FencedLog(kafka, "real", "test", "secret").append([accepted])
     forger = Copier("test")
     forger.note([replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)])
-    Publisher(kafka).publish(forger.take(time.time_ns()))
+    KafkaPublisher(kafka).publish(forger.take(time.time_ns()))
     assert FencedLog(kafka, "real", "test", "secret").read() == [accepted]
     _, report = FencedLog(kafka, "real", "test", "secret").read()
     assert isinstance(report, DifferenceFound)
@@ -199,7 +199,7 @@ def test_a_lost_order_that_comes_back_is_not_placed_again(kafka: Kafka) -> None:
     placed = replace(sparse(PlacementStarted), book="real", key=SPOT.instrument, order="lost")
     log.append([placed])
     log.read()
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     publisher.send(replace(sparse(OrderRequested), id="lost", book="real", instrument=SPOT.instrument))
     publisher.confirm()
     with closing(log.new_orders()) as orders, pytest.raises(KafkaError, match="already placed"):
@@ -212,7 +212,7 @@ def test_a_request_that_arrives_behind_a_later_one_is_taken_from_the_history(kaf
     order = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument)
     first, late, last, new = (replace(order, id=str(n), observed_at=order.observed_at + n) for n in range(4))
     future = replace(order, id="future", observed_at=time.time_ns() + NS_PER_DAY)
-    log, publisher = FencedLog(kafka, "real", "test", "secret"), Publisher(kafka)
+    log, publisher = FencedLog(kafka, "real", "test", "secret"), KafkaPublisher(kafka)
     publisher.publish([first, future, last] if is_in_history else [first, future])
     log.read()
     with closing(log.new_orders()) as orders:
@@ -230,7 +230,7 @@ def test_a_request_that_arrives_behind_a_later_one_is_taken_from_the_history(kaf
 
 def test_a_history_that_ends_before_the_journal_is_refused(kafka: Kafka) -> None:
     producer, partition = Producer({"bootstrap.servers": kafka.bootstrap}), partition_of("real")
-    headers = frame_headers(Position(offsets={"fills": {str(partition): 1}}), 0)
+    headers = frame_headers(SequencerCheckpoint(offsets={"fills": {str(partition): 1}}), 0)
     producer.produce(kafka.name("journal"), b"", partition=partition, headers=headers)
     producer.flush()
     with pytest.raises(KafkaError, match="ends at offset 0, but the journal has read 1; check the stops"):
@@ -239,7 +239,7 @@ def test_a_history_that_ends_before_the_journal_is_refused(kafka: Kafka) -> None
 
 @pytest.fixture
 def venue() -> DirectVenue:
-    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine = MatchingEngine([SPOT], {"USDT": BOOK.cash})
     engine.set_price(SPOT.instrument, PRICE)
     return DirectVenue(engine)
 
@@ -284,7 +284,7 @@ def test_a_fill_gets_its_stop_while_kafka_is_down(make_broker: Callable[..., Bro
     broker, health = make_broker(), Health("test")
     kafka = Kafka(bootstrap=broker.bootstrap)
     create_topics(kafka)
-    engine = Engine([replace(SPOT, lookup_s=1)], {"USDT": BOOK.cash})
+    engine = MatchingEngine([replace(SPOT, lookup_s=1)], {"USDT": BOOK.cash})
     engine.set_price(SPOT.instrument, PRICE)
     as_desk(kafka, BOOK, BookChanged)
     with _running(VenueExecutor(kafka, BOOK, "test", DirectVenue(engine), health, SteadyClock(), "secret").run):

@@ -28,8 +28,8 @@ from quorum.connectors.store.policy import Policy
 from quorum.connectors.store.ranges import merged, missing_ranges
 from quorum.connectors.store.s3 import S3Store
 from quorum.market.frame import Frame
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, StoreError
 from tests.support.archive.lake.lakes import small_lake
@@ -86,7 +86,7 @@ def fetched(proxy: FaultProxy) -> list[str]:
 
 
 def replayed(archive: Path | str, out: Path) -> dict[str, object]:
-    run = Run(book(BTC, ETH), Settings(archive=archive, out=out, report=False))
+    run = RunningReplay(book(BTC, ETH), BacktestOptions(archive=archive, out=out, report=False))
     summary = run.run(lambda _: None)
     inputs = [{"kind": each.kind, "sha256": each.sha256, "bytes": each.bytes} for each in run._source.inputs()]
     return {"log": summary.log_sha256, "inputs": inputs, "rows": summary.run["market_events"]}

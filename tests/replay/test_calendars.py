@@ -202,7 +202,7 @@ def test_trades_make_one_bar_of_a_session_that_spans_midnight(tmp_path: Path) ->
     scene = Scene(load_book(book_on(tmp_path, "CMES", strategy={"rule": "ema_cross"})))
     for n, at in enumerate(map(ns, ("01-07 23:00", "01-08 21:59", "01-08 22:30", "01-08 23:00", "01-09 01:00"))):
         scene.send(TradeTicked(id=str(n), key=STOCK, occurred_at=at, observed_at=at, price=100.0 + n, size=1.0))
-    market = scene.desk.holdings[STOCK].market
+    market = scene.desk.instruments[STOCK].market
     assert (market.bars, market.close) == (1, 101)
 
 

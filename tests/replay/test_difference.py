@@ -14,11 +14,11 @@ import pytest
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.difference import comparison
-from quorum.replay.difference.changes import Change, changeable, changed_book
-from quorum.replay.difference.comparison import Comparison, compare_runs
+from quorum.replay.difference.changes import WhatIfChange, changeable, changed_book
+from quorum.replay.difference.comparison import RunComparison, compare_runs
 from quorum.replay.difference.whatif import replay_changed
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
 from quorum.research.experiments.sweep import book_with
 from quorum.schemas.book.book import Book
@@ -35,15 +35,15 @@ JANUARY_3 = 1_704_240_000 * 10**9
 
 def replayed(book: Book, out: Path, **settings: Any) -> Path:
     settings = {"archive": EXAMPLES / "archive", "end_ns": JANUARY_3, **settings}
-    Run(book, Settings(out=out, report=False, **settings)).run(lambda _: None)
+    RunningReplay(book, BacktestOptions(out=out, report=False, **settings)).run(lambda _: None)
     return out
 
 
-def what_if(run: Path, out: Path, **change: Any) -> Comparison:
-    return replay_changed(run, Change(**change), out)
+def what_if(run: Path, out: Path, **change: Any) -> RunComparison:
+    return replay_changed(run, WhatIfChange(**change), out)
 
 
-def first_of(compared: Comparison) -> str:
+def first_of(compared: RunComparison) -> str:
     first = compared.first
     assert first is not None
     return f"{first.type} {first.fields[0].field if first.fields else 'only in A' if first.a else 'only in B'}"
@@ -141,7 +141,7 @@ CHANGES: dict[str, list[Any]] = {
 def test_a_what_if_equals_a_replay_from_scratch(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     draw, end_ns = Random(seed), JANUARY_3 - 36 * 3_600 * 10**9
     book = book_with(read_settings(EXAMPLES / "btc.yaml"), {path: draw.choice(BOOKS[path]) for path in BOOKS})
-    change = Change(settings={path: draw.choice(CHANGES[path]) for path in draw.sample(list(CHANGES), 2)})
+    change = WhatIfChange(settings={path: draw.choice(CHANGES[path]) for path in draw.sample(list(CHANGES), 2)})
     compared = replay_changed(a := replayed(book, tmp_path / "a", end_ns=end_ns), change, b := tmp_path / "b")
     alone = replayed(changed_book(book, change), tmp_path / "alone", end_ns=end_ns)
     assert Finished.read(b).summary.log_sha256 == Finished.read(alone).summary.log_sha256
@@ -203,12 +203,12 @@ def test_a_log_of_decisions_is_compared_as_far_as_it_goes(run: Path, tmp_path: P
 
 
 def test_a_form_that_is_sent_back_untouched_changes_nothing() -> None:
-    book = changed_book(BTC, Change(rule="rsi_reversion", settings={"strategy.with.buy": 3}))
+    book = changed_book(BTC, WhatIfChange(rule="rsi_reversion", settings={"strategy.with.buy": 3}))
     form = changeable(book)
     models = [model.name for model in form.models if model.votes]
     settings = {each.setting: each.value for each in form.settings}
-    assert changed_book(book, Change(settings=settings, models=models, rule=form.rule)) == book
+    assert changed_book(book, WhatIfChange(settings=settings, models=models, rule=form.rule)) == book
     assert all(each.description for each in form.settings)
     parameters = {x.setting: x.value for rule in form.rules if rule.name == form.rule for x in rule.parameters}
     assert (parameters["strategy.with.buy"], parameters["strategy.with.leave"]) == (3, 55)
-    assert changed_book(book, Change(rule="ema_cross")) == BTC
+    assert changed_book(book, WhatIfChange(rule="ema_cross")) == BTC

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.replay.exchange.costs import Costs, Deal
+from quorum.replay.exchange.costs import Costs, FillTerms
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import OrderFilled
 from tests.support.replay.venue import (
@@ -180,4 +180,4 @@ def test_fees_use_the_notional_and_the_maker_or_taker_rate() -> None:
 )
 def test_fees_round_half_to_even_at_the_eighth_decimal(price: str, fee: str) -> None:
     costs = Costs(book_of(taker_bps=0.0001).venue, Instrument(id=COIN))
-    assert costs.fee(Deal("buy", Decimal(1), Decimal(price))) == Decimal(fee)
+    assert costs.fee(FillTerms("buy", Decimal(1), Decimal(price))) == Decimal(fee)

@@ -19,7 +19,7 @@ from quorum.archive import layout as archive
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
@@ -103,7 +103,7 @@ def test_recorded_verdicts_replay_byte_for_byte(storage: str, tmp_path: Path) ->
     assert len(recorded) == 40
     replayed = ReplayGateway(book("fail"), recorded, {})
     assert [encode(replayed.answer(one)) for one in asked] == [encode(answer) for answer in first]
-    assert replayed.coverage == {name: Coverage(requests=20, recorded=20) for name in ("chart", "words")}
+    assert replayed.coverage == {name: AnswerCoverage(requests=20, recorded=20) for name in ("chart", "words")}
 
 
 def test_a_recorded_answer_keeps_its_content_under_new_ids_and_times() -> None:
@@ -146,7 +146,7 @@ def test_hold_policy_fails_unrecorded_questions_as_not_recorded() -> None:
     assert isinstance(answer, VerdictFailed)
     assert (answer.reason, answer.latency_ms) == ("not_recorded", 250)
     assert answer.observed_at == T0 + 250 * NS_PER_MS
-    assert held.coverage == {"words": Coverage(requests=1, unanswered=1, failed={"not_recorded": 1})}
+    assert held.coverage == {"words": AnswerCoverage(requests=1, unanswered=1, failed={"not_recorded": 1})}
 
 
 def test_fail_policy_raises_with_the_model_question_and_remedy() -> None:

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.errors import DivergedError
 from quorum.storage.book.files import load_book
 
@@ -26,8 +26,8 @@ def copy(tmp_path: Path) -> Path:
 
 
 def test_the_golden_session_replays_byte_for_byte(tmp_path: Path) -> None:
-    settings = Settings(archive=SESSION / "archive", out=tmp_path, report=False)
-    summary = Run(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
+    settings = BacktestOptions(archive=SESSION / "archive", out=tmp_path, report=False)
+    summary = RunningReplay(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
     for recorded in sorted((SESSION / "log").iterdir()):
         assert (tmp_path / "log" / recorded.name).read_bytes() == recorded.read_bytes(), recorded.name
     assert summary.log_sha256 == sha256((SESSION / "log" / "SHA256SUMS").read_bytes()).hexdigest()

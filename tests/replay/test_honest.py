@@ -19,8 +19,8 @@ from quorum.market.frame import Frame
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.run import Run, run_facts
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay, run_facts
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.codec import decode, encode, encode_lines
@@ -44,7 +44,7 @@ BOOK = load_book(SESSION / "book.yaml")
 def run_of(out: Path, **changes: Any) -> Path:
     """Replay the golden session."""
     settings: dict[str, Any] = {"archive": SESSION / "archive", "out": out, "report": False, **changes}
-    Run(BOOK, Settings(**settings)).run(lambda _: None)
+    RunningReplay(BOOK, BacktestOptions(**settings)).run(lambda _: None)
     return out
 
 
@@ -67,7 +67,7 @@ def test_a_run_stopped_anywhere_passes_its_audit(
 ) -> None:
     for call in calls:
         with monkeypatch.context() as patched:
-            run = Run(BOOK, Settings(archive=SESSION / "archive", out=tmp_path / "run", report=False))
+            run = RunningReplay(BOOK, BacktestOptions(archive=SESSION / "archive", out=tmp_path / "run", report=False))
             patched.setattr(owner, method, _calling_at(call, run.stop, getattr(owner, method)))
             summary = run.run(lambda _: None)
         assert summary.interrupted == (call != 96)
@@ -93,7 +93,7 @@ def _calling_at(call: int, then: Callable[[], None], method: Callable[..., Any])
 def test_audit_accepts_an_archive_that_grew_but_not_one_that_shrank(tmp_path: Path) -> None:
     place = archive(tmp_path / "archive", bars=[bar(minute=minute, close=100 + minute % 7) for minute in range(200)])
     rules = replace(BOOK, instruments=(replace(BOOK.instruments[0], id=BTC),))
-    Run(rules, Settings(archive=place, out=tmp_path / "run", report=False)).run(lambda _: None)
+    RunningReplay(rules, BacktestOptions(archive=place, out=tmp_path / "run", report=False)).run(lambda _: None)
     assert not [one for one in audit(tmp_path / "run").trusted if "changed since" in one]
     archive(place, trades=[trade(at=DAY + 201 * NS_PER_MIN)], tweets=[tweet("late", DAY + 202 * NS_PER_MIN)])
     assert [one for one in audit(tmp_path / "run").trusted if "changed since" in one]
@@ -112,7 +112,7 @@ def test_a_summary_cannot_excuse_false_facts_by_claiming_other_files(
     monkeypatch.setattr("quorum.replay.run.run_facts", lambda *parts: run_facts(*parts) | forged)
     place = archive(tmp_path / "archive", bars=[bar(minute=minute, close=100 + minute % 7) for minute in range(20)])
     rules = replace(BOOK, instruments=(replace(BOOK.instruments[0], id=BTC),))
-    Run(rules, Settings(archive=place, out=tmp_path / "run", report=False)).run(lambda _: None)
+    RunningReplay(rules, BacktestOptions(archive=place, out=tmp_path / "run", report=False)).run(lambda _: None)
     if has_grown:
         archive(place, trades=[trade(at=DAY + 21 * NS_PER_MIN)])
     with pytest.raises(DivergedError, match=f"`{found}` does not match"):

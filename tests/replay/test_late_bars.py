@@ -108,7 +108,7 @@ def test_a_days_loss_counts_although_another_position_has_no_bar() -> None:
     bars = [bar(60 * hour, 100.0, key=name, interval_s=3600) for hour in (1, 2) for name in (BTC, ETH)]
     bars += [bar(60 * hour, 90.0, interval_s=3600) for hour in (24, 25)]
     list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
-    assert run.desk.constrained(run.desk.holdings[BTC], "stop") == "daily_loss"
+    assert run.desk.restriction_on(run.desk.instruments[BTC], "stop") == "daily_loss"
 
 
 @pytest.mark.parametrize("every_min", [60, 1440])
@@ -194,7 +194,7 @@ def test_an_add_that_no_longer_fits_after_the_other_bars_is_sized_again_at_once(
     rises = ((hour, name, rise * hour) for hour in range(1, 12) for name, rise in ((BTC, 0), (ETH, 1)))
     bars = [bar(60 * hour, 100.0 + rise, key=name, interval_s=3600) for hour, name, rise in rises]
     list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
-    assert run.desk.holdings[BTC].position.quantity > 70
+    assert run.desk.instruments[BTC].position.quantity > 70
 
 
 def test_a_candidate_is_scored_on_the_bar_that_ends_its_round() -> None:
@@ -227,8 +227,8 @@ def test_a_fill_after_a_gap_is_not_valued_at_the_price_before(wants: str, gap: f
     after = {BTC: gap, ETH: 100.0 if " or " in wants else gap}
     bars = [bar(60 * n, after[x] if n > 5 else 100.0, key=x, interval_s=3600) for n in range(1, 9) for x in after]
     list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
-    assert float(run.desk.holdings[BTC].entry_price()) == pytest.approx(gap, abs=0.1)
-    assert not run.desk.breakers.constraints
+    assert float(run.desk.instruments[BTC].entry_price()) == pytest.approx(gap, abs=0.1)
+    assert not run.desk.breakers.restrictions
 
 
 def test_a_loss_beside_a_silent_position_counts_although_a_fill_comes_before_the_next_bar() -> None:
@@ -237,4 +237,4 @@ def test_a_loss_beside_a_silent_position_counts_although_a_fill_comes_before_the
     bars = [bar(60 * hour, 100.0, key=name, interval_s=3600) for hour in (1, 2) for name in (BTC, ETH)]
     bars += [bar(60 * hour, 80.0 if hour == 5 else 100.0, interval_s=3600) for hour in range(3, 8)]
     list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
-    assert run.desk.constrained(run.desk.holdings[BTC], "stop", "close") == "drawdown"
+    assert run.desk.restriction_on(run.desk.instruments[BTC], "stop", "close") == "drawdown"

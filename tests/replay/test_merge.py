@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
+from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, RowStream, merge
 from quorum.archive.reader.rows import Rows, series_code
 from quorum.market.frame import TRADE
 from quorum.schemas.errors import ArchiveError
@@ -33,15 +33,15 @@ def rows(ticks: Sequence[Tick]) -> Rows:
     return Rows(np.full(n, TRADE), instruments, numbers, times, times, values, run)
 
 
-def stream(ticks: Sequence[Tick], cuts: set[int]) -> Stream:
+def stream(ticks: Sequence[Tick], cuts: set[int]) -> RowStream:
     """Return ticks sorted only by time, in batches that end at the cuts."""
     ordered = sorted(ticks, key=lambda tick: tick[0])
     edges = [0, *sorted(cut for cut in cuts if cut < len(ordered)), len(ordered)]
     batches = [ordered[lo:hi] for lo, hi in pairwise(edges)]
-    return Stream(ordered[0][0], (rows(batch) for batch in batches if batch))
+    return RowStream(ordered[0][0], (rows(batch) for batch in batches if batch))
 
 
-def merged(streams: Sequence[Stream]) -> Iterator[Tick]:
+def merged(streams: Sequence[RowStream]) -> Iterator[Tick]:
     for part in merge(streams):
         yield from zip(part.observed_at.tolist(), part.instrument.tolist(), part.number.tolist(), strict=True)
 
@@ -71,7 +71,7 @@ def test_merge_passes_batches_of_one_stream_without_copying() -> None:
     for first, second in ((1, 2), (2, 3)):
         batches[second] = rows([(batches[second].observed_at[0], 0, 100 * second + i) for i in range(3)])
         assert batches[first].number[-1] < batches[second].number[0]
-    passed = list(merge([Stream(0, iter(batches))]))
+    passed = list(merge([RowStream(0, iter(batches))]))
     assert len(passed) == len(batches)
     assert all(np.shares_memory(one.values, other.values) for one, other in zip(passed, batches, strict=True))
 

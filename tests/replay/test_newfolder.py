@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import WRITING, NewFolder, other_files
 from quorum.storage.book.files import load_book
@@ -144,8 +144,8 @@ def full_at(size: int) -> Iterator[None]:
 
 
 def replay(out: Path) -> None:
-    settings = Settings(archive=SESSION / "archive", out=out)
-    Run(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
+    settings = BacktestOptions(archive=SESSION / "archive", out=out)
+    RunningReplay(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
 
 
 @pytest.mark.slow

@@ -16,8 +16,8 @@ from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings, Sources
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions, Sources
 from quorum.research.experiments.sweep import book_with, settings_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
@@ -150,16 +150,18 @@ def test_refuses_the_verdicts_of_another_voter_with_the_same_name(run: Path, tmp
     book = replace(asking(), models=asking().models | {"trend": ModelSettings(kind="coin")})
     archive = _archived(quiet(1), tmp_path / "archive")
     with pytest.raises(BookError, match="model 'trend' is of kind trend, but the book's is coin"):
-        Run(book, Settings(archive=archive, out=tmp_path / "out", verdicts=run))
+        RunningReplay(book, BacktestOptions(archive=archive, out=tmp_path / "out", verdicts=run))
     [outcome] = sweep(msgspec.json.decode(encode(book)), [{}], Sources(archive=archive, verdicts=run), 1)
     assert "rename it" in outcome.failure
 
 
 def test_warns_that_recorded_verdicts_keep_their_latency(run: Path, tmp_path: Path) -> None:
     slower = replace(asking().models["trend"], latency_ms=40_000)
-    settings = Settings(archive=_archived(quiet(1), tmp_path / "archive"), out=tmp_path / "out", verdicts=run)
-    assert "latency_ms" not in str(Run(asking(), settings).cautions())
-    assert "latency_ms" in str(Run(replace(asking(), models=asking().models | {"trend": slower}), settings).cautions())
+    settings = BacktestOptions(archive=_archived(quiet(1), tmp_path / "archive"), out=tmp_path / "out", verdicts=run)
+    assert "latency_ms" not in str(RunningReplay(asking(), settings).cautions())
+    assert "latency_ms" in str(
+        RunningReplay(replace(asking(), models=asking().models | {"trend": slower}), settings).cautions()
+    )
 
 
 @pytest.mark.slow
@@ -187,8 +189,10 @@ def test_a_record_is_complete_if_votes_depend_on_outcomes_or_a_screen(changes: d
 
 @pytest.mark.slow
 def test_a_run_writes_the_log_whose_verdicts_it_replays(run: Path, tmp_path: Path) -> None:
-    settings = Settings(archive=_archived(quiet(1), tmp_path / "a"), out=tmp_path / "out", verdicts=run, report=False)
-    assert Run(asking(), settings).run(lambda _: None).log_sha256 == log_sha256_of(run)
+    settings = BacktestOptions(
+        archive=_archived(quiet(1), tmp_path / "a"), out=tmp_path / "out", verdicts=run, report=False
+    )
+    assert RunningReplay(asking(), settings).run(lambda _: None).log_sha256 == log_sha256_of(run)
 
 
 def _archived(market: Market, root: Path) -> Path:
@@ -243,7 +247,9 @@ def test_a_sweep_forgets_the_oldest_answers_beyond_its_limit(
 
 
 def test_warns_that_a_long_deadline_skips_questions(tmp_path: Path) -> None:
-    settings = Settings(archive=_archived(quiet(1), tmp_path / "archive"), out=tmp_path / "out")
+    settings = BacktestOptions(archive=_archived(quiet(1), tmp_path / "archive"), out=tmp_path / "out")
     for deadline_s, warning in ((300, ""), (301, "only every 10 minutes"), (601, "only every 15 minutes")):
-        cautions = Run(asking(analysts=replace(asking().analysts, deadline_s=deadline_s)), settings).cautions()
+        cautions = RunningReplay(
+            asking(analysts=replace(asking().analysts, deadline_s=deadline_s)), settings
+        ).cautions()
         assert warning in str(cautions) if warning else not cautions

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.ask_models import InterruptedRecordingError
-from quorum.replay.cassette.find_questions import Span, estimate
+from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
 from quorum.replay.cassette.gateway import NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.sweep import SharedData, book_with, settings_of
 from quorum.schemas.book.voters import BudgetSettings, Caps
@@ -67,8 +67,8 @@ def spent(cassette: Path) -> Decimal:
     return sum(worst.values(), D(0))
 
 
-def coverage(summary: Summary) -> dict[str, Coverage]:
-    return msgspec.convert(summary.run["coverage"], dict[str, Coverage])
+def coverage(summary: Summary) -> dict[str, AnswerCoverage]:
+    return msgspec.convert(summary.run["coverage"], dict[str, AnswerCoverage])
 
 
 @pytest.fixture
@@ -96,7 +96,7 @@ def test_a_second_run_makes_no_calls_and_writes_the_same_log(scene: Scene) -> No
     assert second.log_sha256 == first.log_sha256
     for name in MODELS:
         again = coverage(second)[name]
-        assert again == Coverage(
+        assert again == AnswerCoverage(
             requests=questions,
             recorded=questions,
             versions={"stub-1": questions},
@@ -273,7 +273,7 @@ def test_a_resumed_recording_counts_what_was_already_spent(scene: Scene) -> None
 
 def test_an_estimate_bounds_the_cost_without_calling_models(scene: Scene) -> None:
     rules = book(scene.stub)
-    one, two = estimate(rules, Span(scene.root / "archive", None, None), scene.root / "cassette", lambda _: None)
+    one, two = estimate(rules, ArchiveSpan(scene.root / "archive", None, None), scene.root / "cassette", lambda _: None)
     assert not scene.calls()
     assert not (scene.root / "cassette").exists()
     asked = record(rules, scene.root)
@@ -281,7 +281,7 @@ def test_an_estimate_bounds_the_cost_without_calling_models(scene: Scene) -> Non
         assert each.questions == asked.calls[each.model]
         assert asked.cost_usd[each.model] <= each.worst_usd
         assert D("0.3") < asked.cost_usd[each.model] / each.likely_usd < 3
-    left = estimate(rules, Span(scene.root / "archive", None, None), scene.root / "cassette", lambda _: None)
+    left = estimate(rules, ArchiveSpan(scene.root / "archive", None, None), scene.root / "cassette", lambda _: None)
     assert [(each.questions, each.worst_usd) for each in left] == [(0, D(0))] * 2
 
 

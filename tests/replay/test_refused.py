@@ -16,7 +16,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.archive.lake.lakes import START_NS, fill, kafka_record
 from tests.support.replay.archives import sequence
@@ -43,7 +43,7 @@ def lake_of(root: Path, events: Sequence[Event], *, written_s: int = 60, live: b
     intake, letters = Intake([BOOK]), list[RecordRefused]()
     for offset, event in enumerate(events):
         topic = "tweets" if isinstance(event, TweetPosted) else "ticks"
-        result = intake.accept(Record(topic, 0, offset, written // NS_PER_MS, encode(event)), written)
+        result = intake.accept(RawRecord(topic, 0, offset, written // NS_PER_MS, encode(event)), written)
         if isinstance(result, RecordRefused):
             letters += result, replace(result, observed_at=written + 1)  # of two sequencers
     store = FolderStore(root)

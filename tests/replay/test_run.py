@@ -20,8 +20,8 @@ from quorum.archive.reader.archive import Archive, open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings, Sources
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.research.experiments.sweep import SharedData
 from quorum.schemas.base import NS_PER_MIN
@@ -39,8 +39,8 @@ HOUR = 60 * NS_PER_MIN
 
 
 def _run(out: Path, log: LogMode = "full", **changes: Any) -> Summary | Unlogged:
-    settings = Settings(archive=SESSION / "archive", out=out, report=False, log=log)
-    return Run(msgspec.structs.replace(BOOK, **changes), settings).run(lambda _: None)
+    settings = BacktestOptions(archive=SESSION / "archive", out=out, report=False, log=log)
+    return RunningReplay(msgspec.structs.replace(BOOK, **changes), settings).run(lambda _: None)
 
 
 def _failing_at(call: int, error: BaseException, method: Callable[..., Any]) -> Callable[..., Any]:
@@ -99,7 +99,7 @@ def test_a_missing_verdict_ends_the_run_and_leaves_an_auditable_log(tmp_path: Pa
     assert audited.derived_events > 0
 
 
-@pytest.mark.parametrize(("method", "call"), [("begin", 40), ("record_row", 3)])
+@pytest.mark.parametrize(("method", "call"), [("begin", 40), ("review_price", 3)])
 def test_a_failed_agent_ends_the_run_with_an_alert(
     method: str, call: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -233,7 +233,7 @@ def test_a_failed_agent_ends_a_run_without_a_full_log(
 
 
 def test_a_run_stopped_before_it_begins_is_partial_and_passes_its_audit(tmp_path: Path) -> None:
-    run = Run(BOOK, Settings(archive=SESSION / "archive", out=tmp_path))
+    run = RunningReplay(BOOK, BacktestOptions(archive=SESSION / "archive", out=tmp_path))
     run.stop()
     assert run.run(lambda _: None).interrupted
     _assert_closed(tmp_path)
@@ -271,10 +271,10 @@ def test_an_hourly_book_runs_if_minute_bars_begin_before_hourly_bars(
     write(tmp_path / "a", "bars", table("bars", [bar(minute=minute) for minute in range(300)]), "minutes")
     hours = [bar(minute=60 * n, interval_ns=HOUR, observed_at=DAY + (n + 1) * HOUR) for n in range(5, 15)]
     write(tmp_path / "a", "bars", table("bars", hours), "hours")
-    settings = Settings(archive=tmp_path / "a", out=tmp_path / "run", report=False)
+    settings = BacktestOptions(archive=tmp_path / "a", out=tmp_path / "run", report=False)
     features = msgspec.structs.replace(BOOK.features, bar_s=3600)
     hourly = msgspec.structs.replace(BOOK, instruments=book(BTC).instruments, features=features)
-    result = Run(hourly, settings).run(lambda _: None)
+    result = RunningReplay(hourly, settings).run(lambda _: None)
     assert result.run["market_events"] == 310
 
 
@@ -288,9 +288,9 @@ def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> No
     for number, fill in enumerate([each for each in fills if each.observed_at % NS_PER_MIN][:5:2]):  # after a close
         out, end_ns = tmp_path / str(number), fill.observed_at + 1
         logged, unlogged = (
-            Run(marking, Settings(archive=archive, out=out / log, end_ns=end_ns, report=False, log=log)).run(
-                lambda _: None
-            )
+            RunningReplay(
+                marking, BacktestOptions(archive=archive, out=out / log, end_ns=end_ns, report=False, log=log)
+            ).run(lambda _: None)
             for log in modes
         )
         *_, last = RunDir(out / "full").events("portfolio", EquityMarked, PositionChanged)
@@ -305,12 +305,12 @@ def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> No
 @pytest.mark.parametrize(("minutes", "warns"), [(7, True), (1440, False), (10080, True)])
 def test_warns_of_marks_that_miss_midnight(tmp_path: Path, minutes: int, warns: bool) -> None:
     marking = msgspec.structs.replace(BOOK, mark_every_min=minutes)
-    run = Run(marking, Settings(archive=SESSION / "archive", out=tmp_path))
+    run = RunningReplay(marking, BacktestOptions(archive=SESSION / "archive", out=tmp_path))
     assert ("does not divide a day" in str(run.cautions())) == warns
 
 
 def test_too_few_bars_are_no_reason_to_warn_if_earlier_ones_warm_the_averages(tmp_path: Path) -> None:
     last = open_archive(SESSION / "archive", BOOK).span[1]
-    late = Settings(archive=SESSION / "archive", out=tmp_path, start_ns=last - 300 * 10**9)
+    late = BacktestOptions(archive=SESSION / "archive", out=tmp_path, start_ns=last - 300 * 10**9)
     assert BOOK.strategy.rule == "ema_cross"
-    assert "ema_slow" not in str(Run(BOOK, late).cautions())
+    assert "ema_slow" not in str(RunningReplay(BOOK, late).cautions())

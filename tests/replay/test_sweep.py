@@ -11,10 +11,10 @@ import msgspec
 import pytest
 import yaml
 
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings as RunSettings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions as RunSettings
 from quorum.replay.settings import Sources
-from quorum.reports.measures.sweep_outcomes import Outcome, SettingsWatch, ranked, without_effect
+from quorum.reports.measures.sweep_outcomes import SettingsWatch, SweepOutcome, ranked, without_effect
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.sweep import book_with, settings_of
@@ -38,18 +38,18 @@ def data() -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def outcomes(data: dict[str, Any]) -> list[Outcome]:
+def outcomes(data: dict[str, Any]) -> list[SweepOutcome]:
     return sweep(data, settings_of(VARIED), SOURCES, workers=1)
 
 
 @pytest.mark.slow
 def test_each_outcome_equals_a_single_replay_of_its_book(
-    data: dict[str, Any], outcomes: list[Outcome], tmp_path: Path
+    data: dict[str, Any], outcomes: list[SweepOutcome], tmp_path: Path
 ) -> None:
     assert len({outcome.end_equity for outcome in outcomes}) == len(outcomes), "every setting matters here"
     for outcome in outcomes:
         settings = RunSettings(archive=SOURCES.archive, out=tmp_path, end_ns=SOURCES.end_ns, report=False)
-        alone = Run(book_with(data, outcome.setting), settings).run(lambda _: None)
+        alone = RunningReplay(book_with(data, outcome.setting), settings).run(lambda _: None)
         assert isinstance(alone, Summary)
         assert outcome.end_equity == alone.end_equity
         assert outcome.orders == alone.metrics["orders"]
@@ -58,9 +58,12 @@ def test_each_outcome_equals_a_single_replay_of_its_book(
 
 def test_ranks_runs_that_stopped_early_below_runs_that_kept_trading() -> None:
     stop = Stop(at="2024-01-02T00:00:00.000Z", why="a breaker tripped", idle_days=4.0)
-    traded, lost = Outcome(setting={"a": 1}, fills=2, end_equity=90.0), Outcome(setting={"a": 2}, fills=2, end_equity=9)
-    stopped = Outcome(setting={"a": 3}, fills=2, end_equity=120.0, stopped=stop)
-    never, broken = Outcome(setting={"a": 4}, end_equity=100.0), Outcome(setting={"a": 5}, failure="no")
+    traded, lost = (
+        SweepOutcome(setting={"a": 1}, fills=2, end_equity=90.0),
+        SweepOutcome(setting={"a": 2}, fills=2, end_equity=9),
+    )
+    stopped = SweepOutcome(setting={"a": 3}, fills=2, end_equity=120.0, stopped=stop)
+    never, broken = SweepOutcome(setting={"a": 4}, end_equity=100.0), SweepOutcome(setting={"a": 5}, failure="no")
     assert ranked([never, stopped, lost, broken, traded]) == [traded, lost, stopped, never]
 
 
@@ -106,7 +109,7 @@ def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
 
 
 @pytest.mark.slow
-def test_the_number_of_processes_does_not_change_outcomes(data: dict[str, Any], outcomes: list[Outcome]) -> None:
+def test_the_number_of_processes_does_not_change_outcomes(data: dict[str, Any], outcomes: list[SweepOutcome]) -> None:
     shared = sweep(data, settings_of(VARIED), SOURCES, workers=2)
     assert shared == outcomes
 

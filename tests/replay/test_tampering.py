@@ -19,8 +19,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run, run_facts
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay, run_facts
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import ArchiveError, DivergedError
@@ -62,8 +62,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         copy.parent.mkdir(parents=True, exist_ok=True)
         copy.write_bytes(file.read_bytes())
     archive(root / "archive", control=[_command(BookPaused, 100), _command(BookResumed, 110)])
-    settings = Settings(archive=root / "archive", out=root / "run", end_ns=END, report=False)
-    Run(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
+    settings = BacktestOptions(archive=root / "archive", out=root / "run", end_ns=END, report=False)
+    RunningReplay(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
     return root / "run"
 
 
@@ -166,8 +166,8 @@ def test_audit_detects_a_false_fact_about_the_archive_with_its_caveat(
     run: Path, tmp_path: Path, fact: dict[str, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorum.replay.run.run_facts", lambda *parts: run_facts(*parts) | fact)
-    settings = Settings(archive=run.parent / "archive", out=tmp_path / "forged", end_ns=END, report=False)
-    Run(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
+    settings = BacktestOptions(archive=run.parent / "archive", out=tmp_path / "forged", end_ns=END, report=False)
+    RunningReplay(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
     with pytest.raises(DivergedError, match=r"summary\.json"):
         audit(settings.out)
 

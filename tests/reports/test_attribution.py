@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 import quorum as api
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.pages.attribution import attribute
 from quorum.reports.pages.results import read_results
@@ -129,10 +129,10 @@ def test_every_table_of_a_replay_adds_up(remembers: bool, tmp_path: Path) -> Non
     data = read_settings(EXAMPLES / "btc.yaml")
     data["exits"] = {"trail_atr": 6}
     book = book_with(data, {"rag.min_weighted_win_rate": 0} if remembers else {})
-    settings = Settings(
+    settings = BacktestOptions(
         archive=EXAMPLES / "archive", out=tmp_path, end_ns=19_725 * NS_PER_DAY, log="decisions" if remembers else "full"
     )
-    summary = Run(book, settings).run(lambda _: None)
+    summary = RunningReplay(book, settings).run(lambda _: None)
     found = json.loads(quorum("explain", tmp_path, "--json").out)["profit"]
     for parts in found["by"].values():
         assert float(sum(Decimal(part["pnl"]) for part in parts)) == round(summary.end_equity - 100_000, 2)

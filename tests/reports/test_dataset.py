@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from quorum.connectors.models.answers import parse
 from quorum.connectors.models.prompts import render, sent_sha256
-from quorum.reports.dataset import FORMATS, LABELS, Example, answer_of, export, read_examples, split
+from quorum.reports.dataset import FORMATS, LABELS, DatasetExample, answer_of, export, read_examples, split
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -27,7 +27,7 @@ RUN = RunDir(SESSION)
 MODELS = sorted(RUN.book().analysts.models)
 
 
-def example(asked_min: int, horizon_min: int | None, number: int = 0) -> Example:
+def example(asked_min: int, horizon_min: int | None, number: int = 0) -> DatasetExample:
     """Return a question asked `asked_min` after the start, with an outcome unless `horizon_min` is None."""
     at = START + asked_min * NS_PER_MIN
     base: dict[str, Any] = {"key": "A@x", "occurred_at": at, "observed_at": at}
@@ -58,7 +58,7 @@ def example(asked_min: int, horizon_min: int | None, number: int = 0) -> Example
             correct=True,
             **base,
         )
-    return Example(request, verdict, outcome, render(request))
+    return DatasetExample(request, verdict, outcome, render(request))
 
 
 TIMES = st.lists(st.tuples(st.integers(0, 500), st.none() | st.integers(0, 120)), min_size=1, max_size=40)
@@ -103,7 +103,7 @@ def test_keeps_each_question_once_with_its_best_answer() -> None:
     best = read_examples([SESSION, SESSION])
     keys = [sent_sha256(each.prompt) for each in best]
     assert len(keys) == len(set(keys))
-    by_key: dict[str, list[Example]] = {}
+    by_key: dict[str, list[DatasetExample]] = {}
     for found in every.values():
         for each in found:
             by_key.setdefault(sent_sha256(each.prompt), []).append(each)

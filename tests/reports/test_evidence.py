@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.explain.evidence import Trail, explain, shorten
+from quorum.reports.explain.evidence import EventTrail, explain, shorten
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import Clamp, ConsensusReached, NewsVetted
@@ -92,7 +92,7 @@ def test_explains_only_the_requested_orders(run: FakeRun) -> None:
     orders = [run.order(BTC, AT + i * NS_PER_MS, "buy", "1", reason=f"reason {i}") for i in range(5)]
     root = run.write()
     read, ids = RunDir(root), [orders[1].id, orders[3].id, "unknown"]
-    found = Trail.read(read, ids)
+    found = EventTrail.read(read, ids)
     assert found.orders == [orders[1], orders[3]]
     assert [each.reason for each in found.proposals] == ["reason 1", "reason 3"]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.figures import HeatMap, LineChart
@@ -21,10 +21,10 @@ from tests.support.replay.fake_run import book_of
 STOP = Stop(at="2024-04-03T00:00:00.000Z", why="the <b>drawdown</b> breaker tripped", idle_days=200.0)
 
 
-def outcomes(varied: Mapping[str, Sequence[Scalar]]) -> list[Outcome]:
+def outcomes(varied: Mapping[str, Sequence[Scalar]]) -> list[SweepOutcome]:
     """Return one outcome per setting, with returns rising from -2 %; the first run stopped early."""
     return [
-        Outcome(
+        SweepOutcome(
             setting=setting,
             fills=4,
             end_equity=1000.0 + n,

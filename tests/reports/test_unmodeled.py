@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.currencies import currency_of
 from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum, refusal
@@ -71,7 +71,9 @@ def test_news_after_the_close_is_said_to_look_ahead(tmp_path: Path, tone: str) -
 
 def test_texts_about_another_company_cause_a_warning_until_keys_are_chosen(tmp_path: Path) -> None:
     def warns(book: Path) -> bool:
-        return "'ELSE'" in str(Run(load_book(book), Settings(archive=tmp_path / "archive", out=tmp_path)).cautions())
+        return "'ELSE'" in str(
+            RunningReplay(load_book(book), BacktestOptions(archive=tmp_path / "archive", out=tmp_path)).cautions()
+        )
 
     assert not warns(with_text(tmp_path, OTHER, WEEKDAYS, "2024-03-07T12:00Z", "great"))
     assert warns(with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T13:00Z", "poor"))

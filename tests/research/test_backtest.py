@@ -24,7 +24,7 @@ from pyarrow import csv
 
 import quorum
 from quorum.replay.engine import Engine
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.books import changed_settings
 from tests.support.cli.commands import EXAMPLES, refusal
 from tests.support.cli.commands import quorum as command
@@ -315,7 +315,7 @@ def test_the_best_row_of_a_sweep_equals_its_replay() -> None:
 
 def test_failed_and_idle_settings_are_reported_and_never_the_best() -> None:
     swept = quorum.Sweep(
-        Path(), [Outcome(setting={"x": 1}, failure="broke"), Outcome(setting={"x": "a"}, end_equity=9)]
+        Path(), [SweepOutcome(setting={"x": 1}, failure="broke"), SweepOutcome(setting={"x": "a"}, end_equity=9)]
     )
     assert swept.results.select(["x", "end_equity"]).to_pydict() == {"x": ["a", "1"], "end_equity": [9, None]}
     assert swept.caveats == ("1 of 2 settings failed: broke", "1 of 2 settings stopped trading early, or never traded.")

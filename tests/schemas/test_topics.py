@@ -60,7 +60,14 @@ def test_every_event_type_belongs_to_one_topic_but_fills_and_targets_to_two() ->
         if isinstance(value, type)
         and issubclass(value, Event)
         and value
-        not in (Event, control.Command, ExecutorRecord, verdicts.Question, verdicts.VerdictRequested, verdicts.Response)
+        not in (
+            Event,
+            control.Command,
+            ExecutorRecord,
+            verdicts.QuestionEvent,
+            verdicts.VerdictRequested,
+            verdicts.ModelEvent,
+        )
     }
     assert set(EVENT_TYPES) == defined
     assert len(EVENT_TYPES) == len(defined)

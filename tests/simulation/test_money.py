@@ -44,7 +44,7 @@ def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int
             saved, desk = desk.snapshot(), Desk(book)
             desk.restore(saved)
             assert_equal(timeline.state_at(entry.seq), desk)
-        if desk.watches_losses and not (desk.changed or desk.bars_due_at):
+        if desk.watches_losses and not (desk.dirty or desk.bars_due_at):
             assert desk.breakers.equity == pytest.approx(float(desk.equity()), abs=1e-4)
     assert again == events
 

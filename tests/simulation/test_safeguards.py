@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.policy.rejections import Denial
-from quorum.agents.state.goals import Trigger
+from quorum.agents.state.goals import PriceLevel
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group
 from quorum.schemas.events.targets import Leg, Target
@@ -40,23 +40,23 @@ def imagine_loss(desk: Desk) -> None:
     board.measure(desk, "daily_loss", 99.0)
 
 
-class NewTrigger(Trigger, frozen=True):
+class NewTrigger(PriceLevel, frozen=True):
     """A level that equals no other."""
 
 
 BUGS = {
     "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
     "working entries are forgotten": Bug("orders.reconciliation._serves", lambda *_: True, "two entries"),
-    "a halt lets entries pass": Bug("desk.Desk.constrained", lambda *_: "", "opened in a halt", seed=1),
+    "a halt lets entries pass": Bug("desk.Desk.restriction_on", lambda *_: "", "opened in a halt", seed=1),
     "nothing is closed": Bug("orders.agent.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
     "a backlog is traded": Bug("step.is_current", lambda *_: True, "entry on a backlog"),
     "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
     "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
-    "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=70),
-    "nobody is asked": Bug("risk.permits.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
+    "other positions use no room": Bug("risk.headroom.Headroom.others", lambda *_: 0, "exposure limit", seed=70),
+    "nobody is asked": Bug("risk.approvals.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
     "a stop widens unasked": Bug("risk.agent.allows_wider_stop", lambda *_: True, "exits", "ladders"),
     "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolio", 3),
-    "a reset wakes nothing": Bug("desk.Desk.touch_all", lambda _: None, "stuck", seed=21),
+    "a reset wakes nothing": Bug("desk.Desk.mark_all_dirty", lambda _: None, "stuck", seed=21),
     "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers", 2),
     "only closes explain a fill": Bug("breakers.faults._fits_recent_prices", lambda *_: False, "false alarm", seed=43),
     "a halt is imagined": Bug("risk.checks.halted", lambda *_: Denial("breaker", "drawdown"), "false refusal"),
@@ -67,9 +67,9 @@ BUGS = {
     "a limit entry never ends": Bug("goals.styles.lifetime_s", lambda _: 10**8, "entry", "style"),
     "a limit entry crosses": Bug("goals.styles.moved_by_bps", lambda price, _: 2 * price, "entry", "style"),
     "a stop in percent is too far": Bug("goals.levels.distance_of", lambda price, *_: price / 2, "exits", "exits"),
-    "a stop is sent again and again": Bug("orders.protection.Trigger", NewTrigger, "exits"),
+    "a stop is sent again and again": Bug("orders.protection.PriceLevel", NewTrigger, "exits"),
     "new settings close positions": Bug(
-        "goals.progress.size_again", lambda holding: setattr(holding.goal, "most", 0), "traded", "changes"
+        "goals.progress.size_again", lambda instrument: setattr(instrument.goal, "max_quantity", 0), "traded", "changes"
     ),
     "a timer never ends": Bug("desk.Desk.ring_timers", lambda _: None, "raised"),
 }

@@ -12,7 +12,7 @@ import pytest
 from quorum import portfolios as p
 from quorum.agents.desk import Desk
 from quorum.schemas.book.code import Code
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from tests.support.strategies.rules import rule_book
 
 RETURNS = np.random.default_rng(1).normal(size=(6, 6)) @ np.random.default_rng(2).normal(size=(6, 40))
@@ -62,4 +62,4 @@ def test_the_docs_name_every_function_and_their_examples_load() -> None:
     docs = (Path(__file__).parents[2] / "docs/guides/portfolios.md").read_text("utf-8")
     assert [name for name in p.__all__ if f"`{name}(" not in docs] == []
     for source in re.findall(r"```python\n(.*?)```", docs, re.DOTALL):
-        assert "def vote(" in source or Host(Desk(rule_book(Code.of("mine.py", source), ["SPY/USD@x"]))).strategy
+        assert "def vote(" in source or CodeHost(Desk(rule_book(Code.of("mine.py", source), ["SPY/USD@x"]))).strategy

@@ -25,7 +25,7 @@ def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> 
     """Return the longest bars: open, high, low, close, volume, opening minute, instrument, index of the event."""
     book = make_book((BTC, ETH) if in_step else (BTC,), 0, features={"bar_s": timeframes[0]})
     playback = Playback(book, Parameters({"closes": across(close) if in_step else close}, timeframes[-1]))
-    frame, found = Frame.of_events(events, playback.desk.instruments), []
+    frame, found = Frame.of_events(events, playback.desk.instrument_ids), []
     cuts = [i + 1 for i in range(len(events)) if not (in_step and events[i].observed_at in frame.observed_at[i + 1 :])]
     for lo, hi in pairwise([0, *cuts]):
         bars = playback.play([frame.cut(lo, hi)])

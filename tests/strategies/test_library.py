@@ -18,7 +18,7 @@ from quorum.series.define import Bar, Definition
 from quorum.series.graph import Graph
 from quorum.series.parameters import settings_of, with_settings
 from quorum.series.streaming import Indicators
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in
 from quorum.strategies.host.playback import Playback
@@ -82,7 +82,7 @@ def test_the_examples_in_the_docs_load() -> None:
     sources = re.findall(r"```python\n(.*?)```", DOCS, re.DOTALL)
     assert sources
     for code in (Code.of("mine.py", source) for source in sources):
-        assert Host(Desk(rule_book(code, IDS))).strategy
+        assert CodeHost(Desk(rule_book(code, IDS))).strategy
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

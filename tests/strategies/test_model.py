@@ -19,8 +19,8 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.book.files import load_book
-from quorum.strategies.host.errors import AnswerError
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.errors import StrategyAnswerError
+from quorum.strategies.host.host import CodeHost
 from tests.support.cli.commands import quorum, refusal
 from tests.support.replay.market import engine_of
 from tests.support.replay.memorylog import MemoryLog
@@ -95,7 +95,7 @@ def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
 )
 def test_a_faulty_model_ends_a_replay_without_an_order(tmp_path: Path, answer: str, reason: str) -> None:
     book, log = load_book(write_model(tmp_path, answer)), MemoryLog()
-    with pytest.raises((AnswerError, ZeroDivisionError), match=reason):
+    with pytest.raises((StrategyAnswerError, ZeroDivisionError), match=reason):
         list(engine_of(book, log).run([first_rows(book, 500)]))
     assert "orders" not in log.lines
 
@@ -139,7 +139,7 @@ def test_a_file_that_differs_from_its_digest_is_not_loaded(tmp_path: Path) -> No
     book = load_book(write_model(tmp_path))
     (tmp_path / "level.txt").write_text("41")
     with pytest.raises(BookError, match="has changed"):
-        Host(Desk(book))
+        CodeHost(Desk(book))
 
 
 @pytest.mark.slow

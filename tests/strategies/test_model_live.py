@@ -26,7 +26,7 @@ from quorum.storage.book.files import load_book, trust_books
 from quorum.storage.warm_up_bars import histories
 from quorum.strategies import runtime
 from quorum.strategies.host.errors import for_topic
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.runtime import _check_warm_up
 from quorum.streams.ops.changes import change_request
 from quorum.streams.workers.sequencer.intake import _check_settings
@@ -39,8 +39,8 @@ from tests.support.strategies.models import first_rows, write_model
 ORDER, ALERT = "OrderRequested", "AlertRaised"
 
 
-def host_for(book: Book) -> Host:
-    return Host(Desk(book), runtime.live())
+def host_for(book: Book) -> CodeHost:
+    return CodeHost(Desk(book), runtime.live())
 
 
 class Live:

@@ -16,7 +16,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import load_book
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from tests.support.agents.builders import at, bar
 from tests.support.replay.market import engine_of
 from tests.support.replay.memorylog import MemoryLog
@@ -73,7 +73,7 @@ def test_a_model_ranks_like_a_rule(tmp_path: Path, seed: int) -> None:
 
     engine = engine_of(book, by_row := MemoryLog())
     for _ in engine.run([frame.cut(row, row + 1) for row in range(len(frame))], [DELISTING]):
-        saved, engine.strategy = engine.checkpoint(), Host(engine.desk)
+        saved, engine.strategy = engine.checkpoint(), CodeHost(engine.desk)
         engine.restore(saved)
     assert by_row.lines == log.lines
 

@@ -21,8 +21,8 @@ from quorum.schemas.codec import decode
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.host.errors import AnswerError
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.errors import StrategyAnswerError
+from quorum.strategies.host.host import CodeHost
 from tests.support.agents.builders import BTC, at, bar, kill, pause, resume, rules
 from tests.support.agents.scene import all_of, only
 from tests.support.replay.market import engine_of
@@ -47,7 +47,7 @@ def replay(
     list(engine_of(book, whole).run([frame], inputs))
     engine = engine_of(book, pieces)
     for _ in engine.run([frame.cut(i, i + 1) for i in range(len(frame))], inputs):
-        saved, engine.strategy = engine.checkpoint(), Host(engine.desk)
+        saved, engine.strategy = engine.checkpoint(), CodeHost(engine.desk)
         engine.restore(saved)
     assert pieces.lines == whole.lines
     events = sorted((decode(line) for lines in whole.lines.values() for line in lines), key=lambda each: each.seq)
@@ -301,7 +301,7 @@ def test_endless_resizing_does_not_pile_up_stops() -> None:
     ],
 )
 def test_an_answer_that_makes_no_sense_is_named(answer: str, words: str) -> None:
-    with pytest.raises(AnswerError, match=words):
+    with pytest.raises(StrategyAnswerError, match=words):
         replay(once(answer), [100, 100])
 
 

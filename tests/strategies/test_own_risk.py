@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import load_book
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.streams.workers.alerts.events import kind_of
 from tests.support.agents.answers import filled, wants
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules, target_book
@@ -135,7 +135,9 @@ def test_a_run_reports_the_reasons_and_its_file_runs_again_only_if_named(tmp_pat
         encoding="utf-8",
     )
     market = archives.archive(tmp_path / "market", bars=[archives.bar(minute=n, close=100 + n % 17) for n in range(90)])
-    Run(load_book(tmp_path / "a.yaml"), Settings(archive=market, out=tmp_path / "run")).run(lambda _: None)
+    RunningReplay(load_book(tmp_path / "a.yaml"), BacktestOptions(archive=market, out=tmp_path / "run")).run(
+        lambda _: None
+    )
     report = (tmp_path / "run" / "report.html").read_text(encoding="utf-8")
     assert [reason for reason in ("small steps", "a break") if reason not in report] == []
     assert audit(tmp_path / "run", code=[tmp_path / "limits.py"]).derived_events
@@ -154,4 +156,4 @@ def test_a_run_reports_the_reasons_and_its_file_runs_again_only_if_named(tmp_pat
 )
 def test_checks_that_would_not_run_are_an_error(sections: dict[str, Any], message: str) -> None:
     with pytest.raises(BookError, match=message):
-        Host(Desk(make_book(**sections)))
+        CodeHost(Desk(make_book(**sections)))

@@ -23,7 +23,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.runtime import UntrustedError, live
 from tests.support.agents.answers import canceled, filled, vote
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet
@@ -45,7 +45,7 @@ def scene_of(body: str, parameters: str = "", *, reenter: bool = True, **section
 
 def test_code_from_a_journal_runs_only_if_it_is_trusted() -> None:
     with pytest.raises(BookError, match="is not trusted"):
-        Host(Desk(rule_book(rule_file("return LONG", above="1 / 0"))), live())
+        CodeHost(Desk(rule_book(rule_file("return LONG", above="1 / 0"))), live())
 
 
 def test_the_rule_waits_for_its_indicators_and_takes_the_settings_of_the_book() -> None:

@@ -22,7 +22,7 @@ from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import build_book, read_settings
 from quorum.storage.warm_up_bars import histories
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.library import library
 from tests.support.agents.builders import BTC, make_book
 from tests.support.agents.scene import Scene, all_of
@@ -73,7 +73,7 @@ def seen(parameters: str, rows: list[Row], step: int = 1000, *, as_events: bool 
     ]
     run = Backtest(book, Data(()), sink=log)
     for _ in run.run((frame.cut(lo, lo + step) for lo in range(0, len(frame), step)), events):
-        saved, run.strategy = run.checkpoint(), Host(run.desk)
+        saved, run.strategy = run.checkpoint(), CodeHost(run.desk)
         run.restore(saved)
     return [
         (each["observed_at"], each["key"], each["reason"]) for each in map(json.loads, log.lines.get("signals", ()))

@@ -27,7 +27,7 @@ from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.agent import DeskAgent
-from quorum.streams.workers.feeds.windows import Mark
+from quorum.streams.workers.feeds.windows import Watermark
 from quorum.streams.workers.feeds.workers import PartitionState, WindowHandler
 from tests.support.archive.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, tick
@@ -98,7 +98,7 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
     published: list[Event] = []
     monkeypatch.setattr("quorum.streams.workers.feeds.workers.Publisher", lambda _: Mock(send=published.append))
     monkeypatch.setattr("quorum.streams.workers.feeds.workers.SETTLE_S", 0)
-    monkeypatch.setattr(WindowHandler, "_read_states", lambda *_: {("ticks", 0): PartitionState(-1, Mark(), 0, 8)})
+    monkeypatch.setattr(WindowHandler, "_read_states", lambda *_: {("ticks", 0): PartitionState(-1, Watermark(), 0, 8)})
     monkeypatch.setattr(WindowHandler, "_read_ends", lambda _: {("ticks", 0): 8})
     handler = WindowHandler(Kafka(), "bars", group="group", start="earliest")
 

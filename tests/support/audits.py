@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run
+from quorum.replay.run import RunningReplay
 from quorum.reports.pages.results import Summary, Unlogged
 from tests.support.tiers import TIER
 
@@ -31,7 +31,7 @@ class Auditor:
         self.test: pytest.Item | None = None
         self.failures: list[str] = []
 
-    def check(self, run: Run, summary: Summary | Unlogged) -> None:
+    def check(self, run: RunningReplay, summary: Summary | Unlogged) -> None:
         """Audit a finished run, unless it has no full log, its test opts out, or it is too long."""
         if summary.log != "full" or self.test is None or self.test.get_closest_marker("unaudited"):
             return
@@ -57,16 +57,16 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _audited_runs() -> Iterator[None]:
-    finish = Run.run
+    finish = RunningReplay.run
 
     @wraps(finish)
-    def finish_and_audit(run: Run, *args: Any, **options: Any) -> Summary | Unlogged:
+    def finish_and_audit(run: RunningReplay, *args: Any, **options: Any) -> Summary | Unlogged:
         summary = finish(run, *args, **options)
         AUDITOR.check(run, summary)
         return summary
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Run, "run", finish_and_audit)
+        patch.setattr(RunningReplay, "run", finish_and_audit)
         yield
 
 

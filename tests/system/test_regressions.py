@@ -96,7 +96,9 @@ def test_the_checks_notice_a_book_that_trades_on_after_a_split_has_overtaken_its
     books = (book for seed in count() for book in plan_of(seed).books if not book.asked and not book.calendars)
     book = next(book for book in books if book.instruments[0].id == STOCK and book.venue.latency_ms > 1_000)
     plan = replace(CALM, books=(book,), workers=(("sequencer", "desk", "strategy", "executor"),))
-    bug = Bug("desk", 0, "agents.breakers.agent", 'fill.occurred_at < holding.market.actions.get("split", 0)', "False")
+    bug = Bug(
+        "desk", 0, "agents.breakers.agent", 'fill.occurred_at < instrument.market.actions.get("split", 0)', "False"
+    )
     with planted("no halt", {"no halt": bug}):
         failures = (Simulation(seed, plan).run().failure for seed in range(50))
         assert "old shares" in next(filter(None, failures), "")

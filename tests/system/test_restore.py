@@ -19,7 +19,7 @@ from confluent_kafka import KafkaException
 
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import unpack
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.run import audit
 from quorum.replay.code_version import Software
@@ -39,7 +39,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
-from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
 from quorum.streams.transports.kafka.reading import Reader, newest_position, read_back, read_events
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import partition_of
@@ -79,7 +79,7 @@ BOOK: Book = msgspec.structs.replace(
 N = partition_of(BOOK.name)
 
 
-class FromStart(Part):
+class FromStart(WorkerPart):
     """Reads the journal from its start, as an agent does whose group has lost its offsets."""
 
     def __init__(self, agent: DeskAgent | StrategyAgent) -> None:
@@ -119,7 +119,7 @@ class Stage:
             self.kernel.sleep(1)
 
     @contextmanager
-    def running(self, *parts: Part) -> Iterator[None]:
+    def running(self, *parts: WorkerPart) -> Iterator[None]:
         stop = threads.Event(self.kernel)
         started = [
             threads.Thread(
@@ -450,7 +450,7 @@ def test_an_audit_names_the_losses_if_topics_were_restored_to_different_times(jo
         export(KafkaLog(KAFKA), BOOK.name, tmp_path)
         for place in places_of(FileLog.topics):
             if records := [*map(record_of, read_back(KAFKA, *place, 0))]:
-                Chain(FolderStore(tmp_path / "lake"), *place).commit(0, records[-1].offset + 1, records)
+                ManifestChain(FolderStore(tmp_path / "lake"), *place).commit(0, records[-1].offset + 1, records)
 
     Stage().play(scene)
     read_session(str(tmp_path / "lake"), BOOK.name, tmp_path / "archived")
@@ -633,7 +633,7 @@ def loss_alerts() -> set[str]:
 def is_halted() -> bool:
     desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
-    return "invariant" in desk.breakers.constraints
+    return "invariant" in desk.breakers.restrictions
 
 
 def lose_a_record(stage: Stage, topic: str, n: int) -> None:

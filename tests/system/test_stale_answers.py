@@ -16,7 +16,7 @@ from quorum.streams.transports.kafka.failover import persist
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back, read_journal
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.workers.sequencer.inputs import Inputs
+from quorum.streams.workers.sequencer.inputs import InputPartitions
 from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.producer import AdminClient
@@ -74,7 +74,7 @@ def test_a_topic_counts_as_replaced_only_if_it_stays_short(
     monkeypatch.setattr(broker.topics[FILLS][0], "end", lambda **_: 2 if broker.kernel.now < until else 5)
 
     def resume() -> None:
-        inputs = Inputs(KAFKA, [each for each in TOPICS if each.name == FILLS], {FILLS: {"0": 5}}, "latest")
+        inputs = InputPartitions(KAFKA, [each for each in TOPICS if each.name == FILLS], {FILLS: {"0": 5}}, "latest")
         assert inputs.position[0] == resumes_at
 
     run(broker, resume)

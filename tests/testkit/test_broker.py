@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from quorum.testkit.venue.alpaca import Alpaca
-from quorum.testkit.venue.broker import Broker, Session, stock, time_on
+from quorum.testkit.venue.broker import Broker, TradingDay, stock, time_on
 from quorum.testkit.venue.faults import Faults
-from quorum.testkit.venue.server import Request
+from quorum.testkit.venue.server import HttpRequest
 
 WEDNESDAY, HOLIDAY, HALF_DAY, MONDAY = date(2024, 11, 27), date(2024, 11, 28), date(2024, 11, 29), date(2024, 12, 2)
 CLOSES = {WEDNESDAY: 16, HALF_DAY: 13, MONDAY: 16}
@@ -24,7 +24,7 @@ class Client:
 
     def __init__(self, multiplier: int = 1) -> None:
         self.now, markets = time_on(WEDNESDAY, 10), [stock("A"), stock("B", Decimal("0.001"))]
-        days = [Session(time_on(day, 9, 30), time_on(day, hour)) for day, hour in CLOSES.items()]
+        days = [TradingDay(time_on(day, 9, 30), time_on(day, hour)) for day, hour in CLOSES.items()]
         self.broker = Broker(markets, {"USD": Decimal(10_000)}, lambda: self.now, sessions=days, multiplier=multiplier)
         self.wire = Alpaca(self.broker, Faults(self.broker))
         self.at(WEDNESDAY, 10, A=100, B=100)
@@ -37,7 +37,7 @@ class Client:
 
     def ask(self, url: str, body: str = "") -> Any:
         path, _, query = url.partition("?")
-        response = self.wire.answer(Request("POST" if body else "GET", path, query, KEYS, body))
+        response = self.wire.answer(HttpRequest("POST" if body else "GET", path, query, KEYS, body))
         assert response
         return msgspec.json.decode(msgspec.json.encode(response.body))
 

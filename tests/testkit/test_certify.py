@@ -23,7 +23,7 @@ from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.dialects import Hyperliquid
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.connectors.venues.rig import Clock, Rig, account_at
 from tests.support.connectors.venues.rigs import RIGS
@@ -55,10 +55,10 @@ def replay(path: Path) -> None:
     head, *lines = map(msgspec.json.decode, gzip.decompress(path.read_bytes()).splitlines())
     clock, waiting = Clock(), list[Any]()
 
-    def answer(request: Request) -> Response | None:
+    def answer(request: HttpRequest) -> HttpResponse | None:
         if not waiting or waiting[0]["request"] != f"{request.method} {request.path}":
             return None
-        return Response(waiting[0]["status"], b"" if (body := waiting.pop(0)["answer"]) is None else body)
+        return HttpResponse(waiting[0]["status"], b"" if (body := waiting.pop(0)["answer"]) is None else body)
 
     adapter = resolve_name(f"quorum.connectors.venues.{ADAPTERS['ccxt', head['exchange']].adapter}")
     account, keys = account_at(head["exchange"], testnet=True), Credentials(Hyperliquid.key, Hyperliquid.secret, "x")

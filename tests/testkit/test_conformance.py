@@ -12,7 +12,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from quorum.testkit.conformance.player import Settings
+from quorum.testkit.conformance.player import ConformanceSettings
 from quorum.testkit.conformance.requirements import REQUIREMENTS, judge
 from quorum.testkit.conformance.script import play
 from tests.support.replay.venue import T0, frame_of, quote, send, settle
@@ -52,7 +52,7 @@ class UnreadableFromTheStart(Honest):
 @pytest.mark.parametrize("kind", [Unreadable, Ahead, UnreadableFromTheStart])
 def test_an_unreadable_record_ends_the_run_without_open_orders(kind: type[Honest]) -> None:
     executor = kind()
-    seen = play(MemoryStage(executor), Settings(price=Decimal(100)), executor.restart)
+    seen = play(MemoryStage(executor), ConformanceSettings(price=Decimal(100)), executor.restart)
     refused = next(reply for reply in seen.replies if reply.record.place == seen.unreadable[0].position)
     assert executor.now - refused.at < 5 * NS_PER_S
     assert executor.position == 0

@@ -15,8 +15,8 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
 from quorum.research.learning.card import read_card
-from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
-from quorum.research.learning.lora.settings import Settings, best_of
+from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, TrainingExample, write_examples
+from quorum.research.learning.lora.settings import LoraSettings, best_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictGiven
@@ -31,26 +31,26 @@ torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make 
 import tokenizers  # noqa: E402 - installed with torch, like the next
 import transformers  # noqa: E402
 
-from quorum.research.learning.lora.loop import Progress  # noqa: E402
-from quorum.research.learning.lora.train import Result, train_lora  # noqa: E402
+from quorum.research.learning.lora.loop import TrainingProgress  # noqa: E402
+from quorum.research.learning.lora.train import TrainingResult, train_lora  # noqa: E402
 
 WORDS: dict[Action, str] = {"BUY": "soars", "SELL": "slumps", "HOLD": "meets"}
-SETTINGS = Settings(learning_rate=0.003, check_every=10, epochs=2)
+SETTINGS = LoraSettings(learning_rate=0.003, check_every=10, epochs=2)
 TRAINED_UNTIL = 1_704_074_400_000_000_000
 """Two hours into the golden session."""
 ODD_TEXTS = ["Acme soars 12.5%,  it's $1,000", "Café “slumps” 🚀 中文", '"\n<|endoftext|> meets', "Acme meets"]
 
 
-def made_up(count: int, seed: int, shift: int = 0) -> list[Example]:
+def made_up(count: int, seed: int, shift: int = 0) -> list[TrainingExample]:
     """Return headlines that one word decides. With a `shift`, they have other answers than that word's."""
     random, actions = Random(seed), list(WORDS)
     texts = [f"{random.choice(('Acme', 'Brix'))} {random.randrange(99)} {WORDS[actions[i % 3]]}" for i in range(count)]
     found = [example(text, actions[(i + shift) % 3], "headline", until=TRAINED_UNTIL) for i, text in enumerate(texts)]
-    return [*found, Example(kind="concept", prompt="Gap?\nAnswer:", answer=" No gap.", source="s", events=())]
+    return [*found, TrainingExample(kind="concept", prompt="Gap?\nAnswer:", answer=" No gap.", source="s", events=())]
 
 
 def write_data(out: Path, shift: int = 0) -> Path:
-    manifest = Manifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
+    manifest = ExamplesManifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
     write_examples(
         out, {"train": made_up(319, 0), "validation": made_up(30, 1, shift), "test": made_up(30, 2)}, manifest
     )
@@ -88,8 +88,12 @@ def model(base: Path, data: Path, tmp_path_factory: pytest.TempPathFactory) -> P
 
 
 def train(
-    base: Path, data: Path, out: Path, settings: Settings = SETTINGS, on_step: Callable[[Progress], None] = print
-) -> Result:
+    base: Path,
+    data: Path,
+    out: Path,
+    settings: LoraSettings = SETTINGS,
+    on_step: Callable[[TrainingProgress], None] = print,
+) -> TrainingResult:
     return train_lora(str(base), data, out, settings, 1, on_step)
 
 
@@ -102,8 +106,8 @@ def adapter(folder: Path) -> bytes:
     return (folder / "adapter" / "adapter_model.safetensors").read_bytes()
 
 
-def stop_at(step: int) -> Callable[[Progress], None]:
-    def on_step(now: Progress) -> None:
+def stop_at(step: int) -> Callable[[TrainingProgress], None]:
+    def on_step(now: TrainingProgress) -> None:
         if now.step == step:
             raise KeyboardInterrupt
 
@@ -130,7 +134,7 @@ def test_a_resumed_training_ends_in_the_same_bytes(base: Path, data: Path, model
         train(base, data, tmp_path, on_step=stop_at(25))
     with pytest.raises(ArchiveError, match="was begun with another base, data or settings"):
         train(base, data, tmp_path, replace(SETTINGS, seed=1))
-    steps: list[Progress] = []
+    steps: list[TrainingProgress] = []
     train(base, data, tmp_path, on_step=steps.append)
     assert steps[0].step == 21
     assert adapter(tmp_path) == adapter(model)
@@ -222,7 +226,7 @@ def test_retraining_proposes_a_model_only_if_the_world_has_changed(data: Path, m
 
     def retrain(shift: int) -> CommandResult:
         splits = [made_up(count, 7 + count, shift) for count in (319, 30, 31)]
-        manifest = Manifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
+        manifest = ExamplesManifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
         write_examples(tmp_path / f"data-{shift}", dict(zip(SPLITS, splits, strict=True)), manifest)
         folders = "--data", tmp_path / f"data-{shift}", "--out", tmp_path / f"model-{shift}"
         return quorum("models", "train", "lora", "--from", old, *folders, "--threads", "1", *registry)

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from msgspec import DecodeError, Raw, Struct, json
 
-from quorum.connectors.models.agent.session import Session, StepError
+from quorum.connectors.models.agent.session import StepError, ToolSession
 from quorum.connectors.models.agent.tools import function_of
 from quorum.connectors.models.chat import MAX_REQUEST_BYTES, Chat, Json, Turn
 from quorum.connectors.models.provider import Reply
@@ -42,7 +42,7 @@ class _Rpc(Struct):
 
 class _Server(ThreadingTCPServer):
     daemon_threads, request_queue_size = True, 128
-    session: Session
+    session: ToolSession
     key: str
 
     def handle_error(self, *_: object) -> None:
@@ -123,7 +123,7 @@ def _completion(chat: Chat, reply: Reply) -> bytes:
     return b"".join(b"data: %b\n\n" % each for each in events)
 
 
-def _mcp(session: Session, body: bytes) -> bytes:
+def _mcp(session: ToolSession, body: bytes) -> bytes:
     """Return the response to a message of MCP; nothing for a notification."""
     try:
         rpc = json.decode(body, type=_Rpc)
@@ -148,7 +148,7 @@ def _mcp(session: Session, body: bytes) -> bytes:
 
 
 @contextmanager
-def serving(session: Session) -> Iterator[dict[str, str]]:
+def serving(session: ToolSession) -> Iterator[dict[str, str]]:
     """Serve chat completions and MCP tools on localhost to an agent's program, for the one question of `session`.
 
     Yield the environment variables that point the program at this server.

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
 from quorum.connectors.models.budget import OverBudgetError
 from quorum.connectors.models.chat import Chat, Message, Turn
-from quorum.connectors.models.client import MIN_CALL_S, Call, Emit, ModelClient, Step, failure_of
+from quorum.connectors.models.client import MIN_CALL_S, CallPosition, CompletedCall, Emit, ModelClient, failure_of
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.prompts import REPLAYED
 from quorum.connectors.models.provider import CallError, Reply, name_of
@@ -83,7 +83,7 @@ class StepError(Exception):
         self.status = status
 
 
-class Session:
+class ToolSession:
     """One voter's tool calls and model calls for one question.
 
     It is thread-safe. A call that is refused or fails raises StepError.
@@ -100,7 +100,7 @@ class Session:
         self.recorded: list[ToolCalled] = []
         self._changed = threading.Condition()
         self._under_way = self._replayed_ms = 0
-        self._calls: list[Call] = []
+        self._calls: list[CompletedCall] = []
         self._sent: Counter[str] = Counter()
         self._quoted: list[tuple[str, str]] = []
         self._error: QuorumError | None = None
@@ -196,7 +196,7 @@ class Session:
                 self._record(number, f"{REPLAYED} {chat.model}", chat.latest, ended.reply)
                 reply = Reply(text=ended.reply, prompt_tokens=ended.prompt_tokens, reply_tokens=ended.reply_tokens)
             else:
-                reply = self._paid(client, chat, Step(self.id, number, chat.latest))
+                reply = self._paid(client, chat, CallPosition(self.id, number, chat.latest))
             for made_up in (_subject(chat), repr(chat.messages)):
                 self.failures.pop(made_up, None)
             turn = msgspec.json.decode(reply.text, type=Turn)
@@ -205,7 +205,7 @@ class Session:
                 self.failures[_subject(chat)] = Failure(reason="unavailable", detail=reason)
             return reply
 
-    def _paid(self, client: ModelClient, chat: Chat, step: Step) -> Reply:
+    def _paid(self, client: ModelClient, chat: Chat, step: CallPosition) -> Reply:
         for attempt in range(1, MAX_LESSONS + 2):
             if self.until - time.monotonic() < MIN_CALL_S:
                 self.failures["time"] = Failure(reason="timeout", detail="no time is left for a call")

@@ -26,7 +26,7 @@ Few = Annotated[int, Meta(ge=1, le=20)]
 Words = Annotated[str, Meta(max_length=500)]
 
 
-class Candles(Struct, kw_only=True, forbid_unknown_fields=True):
+class CandlesTool(Struct, kw_only=True, forbid_unknown_fields=True):
     """The latest closed candles with volume, oldest first, adjusted for past splits. `time` is the start, in UTC."""
 
     instrument: Symbol = ""
@@ -35,7 +35,7 @@ class Candles(Struct, kw_only=True, forbid_unknown_fields=True):
     until: Until = None
 
 
-class Indicator(Candles, kw_only=True):
+class Indicator(CandlesTool, kw_only=True):
     """An indicator on closed candles, oldest first. `name` is such as rsi(14), sma(50) or macd(12, 26, 9).line."""
 
     name: Words
@@ -68,11 +68,11 @@ class Documents(Struct, kw_only=True, forbid_unknown_fields=True):
     until: Until = None
 
 
-class Account(Struct, kw_only=True, forbid_unknown_fields=True):
+class AccountTool(Struct, kw_only=True, forbid_unknown_fields=True):
     """The account, and its position in each instrument of the question."""
 
 
-Query = Candles | Indicator | News | Fundamentals | Documents | Account
+Query = CandlesTool | Indicator | News | Fundamentals | Documents | AccountTool
 QUERIES: dict[str, type[Query]] = {each.__name__.lower(): each for each in get_args(Query)}
 Lookup = Callable[[VerdictRequested, Query], list[Json]]
 """Returns flat rows, as they were known at the time of a request. Raises ToolError. Must be thread-safe."""

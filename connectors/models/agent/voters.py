@@ -17,12 +17,12 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.consent import guard_keys
 from quorum.connectors.models.agent.server import POLL_S, serving
-from quorum.connectors.models.agent.session import Means, Session, StepError
+from quorum.connectors.models.agent.session import Means, StepError, ToolSession
 from quorum.connectors.models.agent.tools import QUERIES, function_of
 from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import FORM, MAX_ANSWER_BYTES, answer_of
-from quorum.connectors.models.chat import Chat, Message, Offer, Turn
-from quorum.connectors.models.client import SPARE_S, Step
+from quorum.connectors.models.chat import Chat, Message, OfferedTool, Turn
+from quorum.connectors.models.client import SPARE_S, CallPosition
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.models.own.process import STDERR, kill_group, untrusted
 from quorum.connectors.models.prompts import WITH_RESULTS, render, with_results
@@ -43,16 +43,16 @@ _INHERITED = ("PATH", "LANG", "LC_ALL", "LD_LIBRARY_PATH")
 
 
 class SteppingVoter(ABC):
-    """Base class of the voters that call tools or models before they answer. Each question gets a new `Session`."""
+    """Base class of the voters that call tools or models before they answer. Each question gets a new `ToolSession`."""
 
     def __init__(self, means: Means) -> None:
         self._means = means
-        self._open: set[Session] = set()
+        self._open: set[ToolSession] = set()
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         if self._means.settings.tool_names and any(type(p) is InstructionPart and p.mask for p in request.prompt):
             return no_opinion("unavailable", "tools cannot be masked", was_asked=False)
-        session = Session(self._means, request, time.monotonic() + within_s - SPARE_S)
+        session = ToolSession(self._means, request, time.monotonic() + within_s - SPARE_S)
         self._open.add(session)
         try:
             return session.end(self._answer(session))
@@ -71,7 +71,7 @@ class SteppingVoter(ABC):
             session.until = 0.0
 
     @abstractmethod
-    def _answer(self, session: Session) -> Answer:
+    def _answer(self, session: ToolSession) -> Answer:
         """Take the steps, and return the answer without their cost."""
 
 
@@ -81,10 +81,10 @@ class ToolVoter(SteppingVoter):
     Every call repeats the question with the results so far, so no provider needs its earlier thinking sent back.
     """
 
-    def _answer(self, session: Session) -> Answer:
+    def _answer(self, session: ToolSession) -> Answer:
         ((name, client),), settings = self._means.clients.items(), self._means.settings
         prompt, half = render(session.request), (time.monotonic() + session.until) / 2
-        tools = [Offer(function_of(each)) for each in settings.tool_names]
+        tools = [OfferedTool(function_of(each)) for each in settings.tool_names]
         try:
             while (left := settings.most_steps - session.taken["tool"]) and time.monotonic() < half:
                 user = f"{with_results(prompt, session.recorded).user}\n\n{RESEARCH.format(left=left)}"
@@ -96,7 +96,7 @@ class ToolVoter(SteppingVoter):
                     break
         except StepError as error:
             return no_opinion("timeout", str(error), was_asked=False)  # the session has its calls and other reasons
-        step = Step(session.id, session.taken.total() + 1, WITH_RESULTS, session.texts)
+        step = CallPosition(session.id, session.taken.total() + 1, WITH_RESULTS, session.texts)
         return client.vote(session.request, with_results(prompt, session.recorded), session.until, step)
 
 
@@ -108,7 +108,7 @@ class ProgramVoter(SteppingVoter):
         super().__init__(means)
         self._code, self._may_run = code, may_run
 
-    def _answer(self, session: Session) -> Answer:
+    def _answer(self, session: ToolSession) -> Answer:
         code, request = self._code, session.request
         if not self._may_run(code):
             return untrusted(code)
@@ -123,7 +123,7 @@ class ProgramVoter(SteppingVoter):
         answer = answer_of(text, lambda said: scaled_back(opinion_in(said, request, session.texts), request))
         return replace(answer, model_version=name_of(str(code)))
 
-    def _run(self, session: Session, home: str, variables: dict[str, str]) -> Answer | None:
+    def _run(self, session: ToolSession, home: str, variables: dict[str, str]) -> Answer | None:
         """Run the program until it or the session ends. Return a failure if it could not start or had to be stopped.
 
         Its Python is named by the file's first line, and not by the book, because only the file's text is trusted.

@@ -24,7 +24,7 @@ from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import name_of, quotable
 from quorum.connectors.voters.protocol import Answer, abstention, computed, no_opinion
 from quorum.schemas.book.book import ModelSettings
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 
@@ -36,7 +36,7 @@ TOP_TOKENS = 20
 FORCING_BIAS = 100.0
 
 
-class Reading(NamedTuple):
+class VoteProbabilities(NamedTuple):
     """A trained model's probabilities of BUY, SELL and HOLD for one prompt."""
 
     chances: dict[Action, float]
@@ -54,7 +54,7 @@ def check_installed() -> None:
 class LlamaVoter:
     """Runs a language model in this process."""
 
-    def __init__(self, weights: Weights, settings: ModelSettings) -> None:
+    def __init__(self, weights: ModelFile, settings: ModelSettings) -> None:
         """Load the model. Raises BookError if its file is missing, has changed, or contains no model."""
         found = read_weights(Path(weights.path))
         if found.sha256 != weights.sha256:
@@ -85,7 +85,7 @@ class LlamaVoter:
         answer = self._chat(request) if trained is None else self._vote(request, trained.horizon_ms)
         return replace(answer, model_version=name_of(str(self._weights)))
 
-    def read(self, prompt: str) -> Reading:
+    def read(self, prompt: str) -> VoteProbabilities:
         """Return a trained model's probabilities of BUY, SELL and HOLD as the next token after a `short_prompt`.
 
         Raises BookError if llama.cpp refuses the prompt.
@@ -93,7 +93,7 @@ class LlamaVoter:
         # Without the cache, the last bits of an answer do not depend on the question before it.
         token, prompt_tokens = self._next_token(prompt, n_probs=TOP_TOKENS, temperature=0.0, cache_prompt=False)
         top = [(each["token"], each["logprob"]) for each in token.get("top_logprobs", ())]
-        return Reading(chances_of(top), bool(top) and top[0][0] in VOTES.values(), prompt_tokens)
+        return VoteProbabilities(chances_of(top), bool(top) and top[0][0] in VOTES.values(), prompt_tokens)
 
     def forced(self, prompt: str) -> dict[Action, float]:
         """Return the probabilities of BUY, SELL and HOLD when the model is forced to choose among them.

@@ -13,13 +13,7 @@ from math import exp
 from quorum.connectors.models.prompts import quoted
 from quorum.connectors.voters.lexicons import steady
 from quorum.connectors.voters.protocol import Opinion
-from quorum.schemas.events.verdicts import (
-    Action,
-    InstructionPart,
-    PricePart,
-    Question,
-    TextPart,
-)
+from quorum.schemas.events.verdicts import Action, InstructionPart, PricePart, QuestionEvent, TextPart
 from quorum.schemas.prompts import TEXTS, slots_of
 
 FORM = "short-1"
@@ -33,7 +27,7 @@ TEXT_CHARS = 200
 _LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)\S*")
 
 
-def shown(request: Question) -> tuple[PricePart | None, list[str]]:
+def shown(request: QuestionEvent) -> tuple[PricePart | None, list[str]]:
     """Return what a trained model reads of a question: its prices (None if the prompt omits them) and newest texts."""
     text = next(part.text for part in request.prompt if isinstance(part, InstructionPart))
     slots = {slot.name for slot in slots_of(text)}

@@ -36,28 +36,28 @@ _TOKEN = re.compile(
 )
 
 
-class Token(NamedTuple):
+class WordToken(NamedTuple):
     """A lower-case word, or the pattern of a number (`+#%`) with its value."""
 
     word: str
     value: Fraction | None = None
 
 
-def tokens(text: str) -> list[Token]:
+def tokens(text: str) -> list[WordToken]:
     """Split a text into words, number patterns, `$t` for tickers, and punctuation. Links and handles are left out."""
     plain = _LINK.sub(" ", text[:MAX_CHARS].lower().replace("\u2019", "'").replace("n't", " not").replace("'s", ""))
     return [_token(match) for match in _TOKEN.finditer(plain)]
 
 
-def _token(match: re.Match[str]) -> Token:
+def _token(match: re.Match[str]) -> WordToken:
     if match["digits"] is None:
-        return Token("$t" if match["ticker"] else match["word"] or match["stop"])
+        return WordToken("$t" if match["ticker"] else match["word"] or match["stop"])
     unit = match["unit"] or ""
     value = Fraction(re.sub(r"[\s,]", "", match["digits"])) * MAGNITUDES.get(unit, 1)
     if not (unit or match["money"] or match["sign"] or "," in match["digits"]) and value in YEARS:
-        return Token("#year")
+        return WordToken("#year")
     percent = "%" if unit in {"%", "pct", "percent"} else ""
-    return Token(f"{match['sign'] or ''}{'$' if match['money'] and not percent else ''}#{percent}", value)
+    return WordToken(f"{match['sign'] or ''}{'$' if match['money'] and not percent else ''}#{percent}", value)
 
 
 def features(text: str) -> list[str]:
@@ -89,7 +89,7 @@ def _moved(words: Sequence[str]) -> Iterator[str]:
             yield f"={'!' if _denied(words, i) else ''}{_figure(words, i)}~{way}"
 
 
-def _compared(text_tokens: Sequence[Token]) -> Iterator[str]:
+def _compared(text_tokens: Sequence[WordToken]) -> Iterator[str]:
     """Yield comparisons with an earlier number: `13.1 mn, from 12.5 mn` is up, `from 13 to 12` is down."""
     words = [token.word for token in text_tokens]
     for i, word in enumerate(words):
@@ -107,7 +107,7 @@ def _compared(text_tokens: Sequence[Token]) -> Iterator[str]:
             yield f"={_figure(words, min(now, then))}#{'up' if a > b else 'down'}"
 
 
-def _number(text_tokens: Sequence[Token], places: range, shape: str = "") -> int | None:
+def _number(text_tokens: Sequence[WordToken], places: range, shape: str = "") -> int | None:
     """Return the first position of a number, or of a number in the same unit if `shape` is given."""
     for i in places:
         if text_tokens[i].value is not None and (not shape or text_tokens[i].word.lstrip("+-") == shape.lstrip("+-")):

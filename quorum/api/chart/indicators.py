@@ -22,7 +22,7 @@ from quorum.ledger.corporate_actions import without_splits
 from quorum.market.frame import Floats, Frame
 from quorum.market.periods import period_of_bars
 from quorum.reports.candles import Shares
-from quorum.reports.pages.chart import Box, Chart, Line, extremes
+from quorum.reports.pages.chart import Box, Chart, IndicatorLine, extremes
 from quorum.reports.timeframes import Timeframe
 from quorum.reports.timeline.timeline import Timeline
 from quorum.runtime.thread_priority import give_way
@@ -71,7 +71,7 @@ COMBINING = frozenset("_add _subtract _multiply _divide crosses sign recent scor
 COLD = "Indicators start at the first price here. The rule had seen earlier ones, so its values may differ at first."
 
 
-class Drawn(NamedTuple):
+class DrawnIndicator(NamedTuple):
     """How one indicator is drawn on a chart: its series by field name, shown as lines or as a price zone."""
 
     fields: dict[str, Series]
@@ -79,7 +79,7 @@ class Drawn(NamedTuple):
     guides: tuple[float, ...] = ()
 
 
-class Indicators:
+class ChartIndicators:
     """The values of a strategy's indicators for one instrument's chart. They are extended as new events arrive."""
 
     def __init__(self, timeline: Timeline, instrument: str, *, is_live: bool) -> None:
@@ -88,7 +88,7 @@ class Indicators:
             raise BookError("only samples of the prices are known")
         self.book, self.instrument, self._is_live = timeline.book, instrument, is_live
         self._names, bar_s = tuple(each.id for each in self.book.instruments), self.book.features.bar_s
-        (drawn, every_s), self._drawn, self._notes = drawn_for(self.book), dict[str, Drawn](), list[str]()
+        (drawn, every_s), self._drawn, self._notes = drawn_for(self.book), dict[str, DrawnIndicator](), list[str]()
         for name, each in drawn.items():
             if _follows_from_prices(each, Graph(self._names, bar_s), every_s, timeline):
                 self._drawn[name] = each
@@ -160,10 +160,12 @@ class Indicators:
                 ranges = [extremes(pick, values, before, lasts).tolist() for pick in (np.fmin, np.fmax) if is_coarse]
                 shown = (values[lasts] / (unit if is_price else 1)).tolist()
                 label = f"{name if is_price and not n else ''} {field_label(field)}".strip()
-                chart.lines.append(Line(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges))
+                chart.lines.append(
+                    IndicatorLine(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges)
+                )
 
 
-def _follows_from_prices(drawn: Drawn, graph: Graph, every_s: int, timeline: Timeline) -> bool:
+def _follows_from_prices(drawn: DrawnIndicator, graph: Graph, every_s: int, timeline: Timeline) -> bool:
     """Return whether all fields are single numbers that need no more than the timeline's prices and series."""
     try:
         for name, series in drawn.fields.items():
@@ -188,7 +190,7 @@ def _dividend(applied: CorporateActionApplied, splits: list[CorporateActionAppli
     )
 
 
-def _add_zones(chart: Chart, name: str, drawn: Drawn, *columns: Floats) -> None:
+def _add_zones(chart: Chart, name: str, drawn: DrawnIndicator, *columns: Floats) -> None:
     """Add a box for each run of bars with the same zone, from the bar that confirmed it. A session's edges grow."""
     ends, key, top, bottom = np.nan_to_num(columns)
     changes = np.diff([key] if "high" in drawn.fields else [key, top, bottom], prepend=0, append=0).any(axis=0)
@@ -224,7 +226,7 @@ def _kind(series: Series) -> str:
     return series.definition if isinstance(series.definition, str) else series.definition.name
 
 
-def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
+def drawn_for(book: Book) -> tuple[dict[str, DrawnIndicator], int]:
     """Return the indicators to draw on a book's chart by name, and their bar length in seconds (0: the book's own).
 
     Raises BookError if the strategy cannot be loaded.
@@ -232,7 +234,7 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
     code, features = book.strategy.rule, book.features
     if isinstance(code, str):
         periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
-        return {label_of(ta.ema(each)): Drawn({"": ta.ema(each)}) for each in periods}, 0
+        return {label_of(ta.ema(each)): DrawnIndicator({"": ta.ema(each)}) for each in periods}, 0
     if code.files is not None:
         raise BookError("the file of a model loads its libraries, so the server does not run it")
     if not built_in_name(code) and any(name.startswith(VENUE_PREFIX) for name in VARIABLES):
@@ -242,7 +244,7 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
     require_trusted(code)
     rule = rule_in(code, load_file(code))
     given = Parameters.of(rule, book).values
-    drawn: dict[str, Drawn] = {}
+    drawn: dict[str, DrawnIndicator] = {}
     for name, value in given.items():
         is_cross = isinstance(value, Series) and _kind(value) == "crosses"
         for n, (label, each) in enumerate(_parts(value, name)):
@@ -251,7 +253,7 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
     return drawn, rule.every_s
 
 
-def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
+def _parts(value: object, name: str) -> Iterator[tuple[str, DrawnIndicator]]:
     """Yield what shows a parameter: itself, then the indicators that it combines. An inner series has no `name`."""
     if not isinstance(value, Series) or (kind := _kind(value)) in ("position", "column"):
         return
@@ -265,7 +267,7 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
             if not (each.is_zone and kind == "of"):
                 yield wrapped_label(label, value), each._replace(fields=fields)
     elif kind in COMBINING and label_of(value) != label_of(ta.adjusted_close):
-        yield from [(name, Drawn({"": value}))] if name and kind != "crosses" else ()
+        yield from [(name, DrawnIndicator({"": value}))] if name and kind != "crosses" else ()
         for part in value.arguments:
             yield from _parts(part, "")
     elif kind in ("market_structure", "liquidity_sweep") and not name:  # the levels say more than another pane
@@ -276,7 +278,10 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
         record = getattr(value.definition, "defaults", {}).get("last")
         fields = {key: getattr(value, key) for key in listed.split() or getattr(record, "_fields", [])}
         label, is_zone = label_of(value), bool(listed) and kind in ZONES
-        yield name if name and not is_zone and len(label) > MAX_LABEL else label, Drawn(fields or {"": value}, is_zone)
+        yield (
+            name if name and not is_zone and len(label) > MAX_LABEL else label,
+            DrawnIndicator(fields or {"": value}, is_zone),
+        )
 
 
 def _guides(source: str, rule: Definition, name: str, given: Mapping[str, Any]) -> Iterator[float]:

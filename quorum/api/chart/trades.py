@@ -9,8 +9,8 @@ from io import StringIO
 from msgspec.structs import replace
 
 from quorum.ledger.money import CONTEXT
-from quorum.reports.explain.evidence import LINKS, Reason
-from quorum.reports.measures.trades import Trading
+from quorum.reports.explain.evidence import LINKS, OrderReason
+from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_rows
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
@@ -34,7 +34,7 @@ class Trades:
         self.book = timeline.book
         books = [*(decoded_book(each.settings) for each in timeline.of(BookChanged)), self.book]
         ever = {each.id: each for book in books for each in book.instruments}
-        self._trading = Trading(replace(self.book, instruments=tuple(ever.values())))
+        self._trading = RoundTripBuilder(replace(self.book, instruments=tuple(ever.values())))
         self._seq, self._csv, self._lock = 0, "", asyncio.Lock()
 
     async def csv(self, timeline: Timeline) -> str:
@@ -55,7 +55,7 @@ class Trades:
             return found if type(found) in LINKS[topic] else None
 
         if isinstance(event := timeline.get(position.cause, ("fills", "orders")), Booking | CorporateActionApplied):
-            self._trading.add(event, position, Reason.of(position.order, find))
+            self._trading.add(event, position, OrderReason.of(position.order, find))
 
     def _written(self) -> str:
         with localcontext(CONTEXT), StringIO() as file:

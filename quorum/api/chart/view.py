@@ -12,9 +12,9 @@ from quorum.ledger.triggers import level_of
 from quorum.market.calendar import calendars
 from quorum.market.periods import period_of_bars
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
-from quorum.reports.pages.chart import HALTS, Box, Chart, Holdings, equity_of, interval_for, markers_of
+from quorum.reports.pages.chart import HALTS, Box, Chart, WeightHistory, equity_of, interval_for, markers_of
 from quorum.reports.timeframes import Timeframe, timeframes_for
-from quorum.reports.timeline.market import Prices
+from quorum.reports.timeline.market import PriceColumns
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, text_keys_of
 from quorum.schemas.events.accounting import PositionChanged
@@ -30,7 +30,7 @@ MAX_MARKED = 10_000
 """Most votes, and most texts, in a span that are marked."""
 FEW_BARS = 30
 """Number of the book's bars in a span below which candles may be shorter than those bars."""
-_holdings = WeakKeyDictionary[Timeline, Holdings]()
+_holdings = WeakKeyDictionary[Timeline, WeightHistory]()
 _FREQUENT: dict[str, tuple[type[Event], ...]] = {"votes": (ConsensusReached,), "news": (NewsPublished, TweetPosted)}
 
 
@@ -58,7 +58,10 @@ def chart_of(
     If there are then more than `most`, those around the time `focus` are shown, by default the last. With `margins`,
     about as much data again is added on each side, so that the user can drag the chart.
     """
-    prices, bar_s = timeline.market.get(instrument) or Prices(instrument), period_of_bars(timeline.book.features.bar_s)
+    prices, bar_s = (
+        timeline.market.get(instrument) or PriceColumns(instrument),
+        period_of_bars(timeline.book.features.bar_s),
+    )
     shortest_s, notes = period_of_bars(prices.shortest_bar_ns // NS_PER_S) or 1, []
     span_s = (timeline.priced[1] - timeline.priced[0]) // NS_PER_S
     timeframes = [] if timeline.is_sampled else timeframes_for(shortest_s, bar_s, span_s)
@@ -127,10 +130,10 @@ def chart_of(
     return chart
 
 
-def _holdings_of(timeline: Timeline, marks: Curve) -> Holdings:
+def _holdings_of(timeline: Timeline, marks: Curve) -> WeightHistory:
     if (holdings := _holdings.get(timeline)) is None:
         curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
-        holdings = Holdings(
+        holdings = WeightHistory(
             timeline.book, [*timeline.of(PositionChanged), *timeline.of(CorporateActionApplied)], curves, marks
         )
         if timeline.buy_and_hold:  # a completed run, which never changes
@@ -139,7 +142,7 @@ def _holdings_of(timeline: Timeline, marks: Curve) -> Holdings:
 
 
 def _fitting(
-    prices: Prices, timeframe: Timeframe, first: int, last: int, focus: int, most: int
+    prices: PriceColumns, timeframe: Timeframe, first: int, last: int, focus: int, most: int
 ) -> tuple[int, int] | None:
     """Return the first and the last of the `most` candles around `focus`; None unless there are more than that."""
     if last - first < most * timeframe.length_s:

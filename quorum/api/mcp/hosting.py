@@ -16,9 +16,9 @@ from quorum.api.mcp.analyst import Analyst
 from quorum.api.mcp.client import connect
 from quorum.api.mcp.orchestrator import Orchestrator
 from quorum.api.mcp.tools import Server
-from quorum.api.mcp.venue import Venue
-from quorum.api.security.access import Access
-from quorum.api.security.credentials import Credentials
+from quorum.api.mcp.venue import TradingTools
+from quorum.api.security.access import ServerAccess
+from quorum.api.security.credentials import CredentialFolder
 from quorum.api.security.guard import Guard
 from quorum.api.server import listen, server_of
 from quorum.schemas.errors import QuorumError
@@ -44,7 +44,7 @@ async def open_server(kind: Kind, logins: Mapping[str, Login], *, trading: bool)
         apis = {name: await stack.enter_async_context(connect(*each, trading=trading)) for name, each in logins.items()}
         match kind:
             case "venue":
-                yield Venue(apis[MAIN], trading=trading).server()
+                yield TradingTools(apis[MAIN], trading=trading).server()
             case "analyst":
                 yield Analyst(apis[MAIN]).server()
             case "orchestrator":
@@ -57,14 +57,14 @@ async def serve(kind: Kind, logins: Mapping[str, Login], port: int | None, *, tr
         if port is None:
             await server.run_stdio_async()
             return
-        access = Access(Credentials())
+        access = ServerAccess(CredentialFolder())
         app = _guarded(server, access, logins[MAIN].token)
         with listen("127.0.0.1", port) as listener:
             sys.stderr.write(f"Serving http://127.0.0.1:{listener.getsockname()[1]}/mcp\n")
             await server_of(app, access).serve([listener])
 
 
-def _guarded(server: Server, access: Access, token: str) -> Guard:
+def _guarded(server: Server, access: ServerAccess, token: str) -> Guard:
     """Return the HTTP application. It admits only the token that it acts with, so no caller gains a right by it."""
     own = access.credentials.find("token", token)
     if own is None:

@@ -17,8 +17,8 @@ import msgspec
 from quorum.api.mcp.analyst import Analyst
 from quorum.api.mcp.client import Api
 from quorum.api.mcp.tools import BookId, Server, Tool
-from quorum.api.mcp.venue import Price, Quantity, Reason, Symbol, Venue, is_named
-from quorum.api.trading.views import Account, Ticker
+from quorum.api.mcp.venue import Price, Quantity, Reason, Symbol, TradingTools, is_named
+from quorum.api.trading.views import AccountView, TickerView
 from quorum.reports.state import PriceState
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
@@ -31,7 +31,7 @@ INSTRUCTIONS = "Combines the live books of several Quorum servers. Call call_too
 MONEY = ("equity", "cash", "pnl", "pnl_today")
 
 
-class Offer(msgspec.Struct, frozen=True, kw_only=True):
+class BookOffer(msgspec.Struct, frozen=True, kw_only=True):
     """The price per unit at which one book could trade a symbol, after its taker fee and slippage."""
 
     server: str
@@ -42,7 +42,9 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     priced_at: int | None
 
 
-def rank(accounts: Sequence[tuple[str, Account]], symbol: str, target: Direction) -> tuple[list[Offer], list[str]]:
+def rank(
+    accounts: Sequence[tuple[str, AccountView]], symbol: str, target: Direction
+) -> tuple[list[BookOffer], list[str]]:
     """Rank accounts by the price after costs at which they could trade a symbol, and say why the others cannot.
 
     Each account comes with the name of its server. Raises QuorumError if the prices cannot be compared.
@@ -61,7 +63,7 @@ def rank(accounts: Sequence[tuple[str, Account]], symbol: str, target: Direction
             continue
         quote = ticker.quote
         price = (quote.ask if target == "long" else quote.bid) if quote else ticker.price or 0.0
-        offer = Offer(
+        offer = BookOffer(
             server=server,
             book=account.book,
             instrument=ticker.instrument,
@@ -76,7 +78,7 @@ def rank(accounts: Sequence[tuple[str, Account]], symbol: str, target: Direction
     return sorted(offers, key=lambda offer: sign * offer.net_price), skipped
 
 
-def _obstacle(account: Account, ticker: Ticker, target: Direction, newest: int) -> str:
+def _obstacle(account: AccountView, ticker: TickerView, target: Direction, newest: int) -> str:
     busy = {each.instrument for each in account.positions} | {each.instrument for each in account.venue_orders}
     obstacles = {
         "`risk.manual_trades` is off": not account.accepts_orders,
@@ -97,7 +99,7 @@ class Orchestrator:
 
     def __init__(self, apis: Mapping[str, Api], *, trading: bool) -> None:
         self._trading = trading
-        self._venues = {f"{name}/venue": Venue(api, trading=trading) for name, api in apis.items()}
+        self._venues = {f"{name}/venue": TradingTools(api, trading=trading) for name, api in apis.items()}
         self._servers = {name: venue.server() for name, venue in self._venues.items()}
         if not trading:
             self._servers |= {f"{name}/analyst": Analyst(api).server() for name, api in apis.items()}
@@ -116,11 +118,11 @@ class Orchestrator:
             "unreachable": unreachable,
         }
 
-    async def _accounts(self) -> tuple[list[tuple[str, Account]], list[str]]:
+    async def _accounts(self) -> tuple[list[tuple[str, AccountView]], list[str]]:
         """Return each live account with the name of its server, and the errors of the servers that gave none."""
         errors: list[str] = []
 
-        async def ask(name: str) -> list[tuple[str, Account]]:
+        async def ask(name: str) -> list[tuple[str, AccountView]]:
             try:
                 return [(name, account) for account in await self._venues[name].live_accounts()]
             except QuorumError as error:

@@ -14,7 +14,7 @@ from pydantic import Field
 
 from quorum.api.mcp.client import Api
 from quorum.api.mcp.tools import BookId, Server, Tool
-from quorum.api.trading.views import Account, Order, Ticker
+from quorum.api.trading.views import AccountView, OrderView, TickerView
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.decisions import Target
@@ -38,7 +38,7 @@ def is_named(instrument: str, symbol: str) -> bool:
     return symbol in (instrument, instrument.partition("@")[0])
 
 
-class Venue:
+class TradingTools:
     """The MCP tools for the prices, accounts and orders of one `quorum serve`.
 
     With `trading`, backtest runs are hidden, because a run's name could carry a prompt injection.
@@ -54,7 +54,7 @@ class Venue:
         trading: list[Tool] = [self.create_order, self.cancel_order, self.set_leverage] if self._trading else []
         return Server("venue", INSTRUCTIONS, self._options, [*market, *account, self.get_order], trading)
 
-    async def live_accounts(self) -> list[Account]:
+    async def live_accounts(self) -> list[AccountView]:
         """Return the accounts of all live books."""
         return [await self.get_account(book) for book in await self._api.books(with_runs=False)]
 
@@ -67,22 +67,22 @@ class Venue:
             raise QuorumError("a server that can trade shows only live books")
         return f"/books/{book}"
 
-    async def get_account(self, book: BookId) -> Account:
+    async def get_account(self, book: BookId) -> AccountView:
         """Return a book's status, cash, equity, PnL, prices, positions, open orders, and whether its money is real."""
         return await self._account(book)
 
-    async def _account(self, book: str, *, has_depth: bool = False) -> Account:
+    async def _account(self, book: str, *, has_depth: bool = False) -> AccountView:
         """Return a book's account. Depth is left out unless it is wanted, because it would fill a model's context."""
         account = await self._api.get(f"{self._path(book)}/account")
         for ticker in () if has_depth else account["tickers"]:
             (ticker["quote"] or {}).pop("depth", None)
-        return msgspec.convert(account, Account)
+        return msgspec.convert(account, AccountView)
 
-    async def get_ticker(self, book: BookId, symbol: Symbol) -> Ticker:
+    async def get_ticker(self, book: BookId, symbol: Symbol) -> TickerView:
         """Return the last price that the book has seen, its time, and whether it is too old to trade on."""
         return await self._ticker(book, symbol)
 
-    async def _ticker(self, book: str, symbol: str, *, has_depth: bool = False) -> Ticker:
+    async def _ticker(self, book: str, symbol: str, *, has_depth: bool = False) -> TickerView:
         tickers = (await self._account(book, has_depth=has_depth)).tickers
         found = [each for each in tickers if is_named(each.instrument, symbol)]
         if len(found) != 1:
@@ -142,9 +142,9 @@ class Venue:
         account = await self.get_account(book)
         return {name: getattr(account, name) for name in ("at", "status", "currency", *names)}
 
-    async def get_order(self, book: BookId, order_id: str) -> Order:
+    async def get_order(self, book: BookId, order_id: str) -> OrderView:
         """Return what has come of an order. get_account lists the open ones."""
-        return msgspec.convert(await self._api.get(f"{self._path(book)}/orders/{quote(order_id, safe='')}"), Order)
+        return msgspec.convert(await self._api.get(f"{self._path(book)}/orders/{quote(order_id, safe='')}"), OrderView)
 
     async def create_order(
         self,
@@ -156,7 +156,7 @@ class Venue:
         limit_price: Price | None = None,
         stop_price: Price | None = None,
         take_profit_price: Price | None = None,
-    ) -> Order:
+    ) -> OrderView:
         """Propose a trade. Risk may cut or reject it, and then a person must confirm it in the web UI; you cannot.
 
         `target` is the side to be on. To sell what the book holds, use `flat`, without quantity and prices. `long` and
@@ -175,13 +175,13 @@ class Venue:
             "take_profit_price": take_profit_price,
         }
         path = f"{self._path(book)}/orders"
-        return msgspec.convert(await self._api.send("POST", path, {"wait_s": WAIT_S}, body, WAIT_S), Order)
+        return msgspec.convert(await self._api.send("POST", path, {"wait_s": WAIT_S}, body, WAIT_S), OrderView)
 
-    async def cancel_order(self, book: BookId, order_id: str, reason: Reason) -> Order:
+    async def cancel_order(self, book: BookId, order_id: str, reason: Reason) -> OrderView:
         """Withdraw your own order, or cancel what is left of its entry. What has filled stays, with its stop.
 
         If the returned status is unchanged, the book has not answered yet; check with get_order.
         """
         path = f"{self._path(book)}/orders/{quote(order_id, safe='')}"
         answer = await self._api.send("DELETE", path, {"reason": reason, "wait_s": WAIT_S}, work_s=WAIT_S)
-        return msgspec.convert(answer, Order)
+        return msgspec.convert(answer, OrderView)

@@ -18,7 +18,7 @@ from quorum.api.idempotent_commands import Commander
 from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of, logged_answer
 from quorum.api.predictions.scores import COLUMNS
 from quorum.api.security.credentials import Credential
-from quorum.api.served_books import Source, Sources
+from quorum.api.served_books import ServedBook, ServedBooks
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.display.formats import iso
 from quorum.market.calendar import WALL_CLOCK, clocks
@@ -52,10 +52,10 @@ FRESH = (
 )
 
 
-class Subject(NamedTuple):
+class AnalysisSubject(NamedTuple):
     """The instrument and the book that a request for the models' analysis is about."""
 
-    source: Source
+    source: ServedBook
     timeline: Timeline
     instrument: str
 
@@ -72,7 +72,7 @@ def matching(symbol: str, instruments: Iterable[str]) -> list[str]:
     return found
 
 
-async def find_subject(sources: Sources, symbol: str, book: str | None) -> Subject:
+async def find_subject(sources: ServedBooks, symbol: str, book: str | None) -> AnalysisSubject:
     """Find the book and the instrument that a symbol refers to. Raises QuorumError if none or several match.
 
     The search covers `book` if it is given, or else the live books or, on a server without --live, its only run.
@@ -83,7 +83,7 @@ async def find_subject(sources: Sources, symbol: str, book: str | None) -> Subje
         books = list(sources.live())
     elif len(books := sources.all()) > 1:
         raise QuorumError(f"several runs are served; set `book` to one of {', '.join(each.id for each in books)}")
-    found: list[Subject] = []
+    found: list[AnalysisSubject] = []
     known: set[str] = set()
     for source in books:
         timeline = await sources.open(source.id)
@@ -91,7 +91,7 @@ async def find_subject(sources: Sources, symbol: str, book: str | None) -> Subje
         if book and not matching(symbol, instruments):  # it may have left the book
             instruments.update((await COLUMNS.of(timeline)).symbols)
         known |= instruments
-        found += [Subject(source, timeline, instrument) for instrument in matching(symbol, instruments)]
+        found += [AnalysisSubject(source, timeline, instrument) for instrument in matching(symbol, instruments)]
     if not found:
         place = books[0].id if len(books) == 1 else "the live books"
         traded = ", ".join(sorted(known)) or "none"
@@ -134,7 +134,7 @@ class Analysis(msgspec.Struct, kw_only=True):
     notes: list[str]
 
 
-def moment(source: Source, timeline: Timeline, at: int | None) -> tuple[BookState, int]:
+def moment(source: ServedBook, timeline: Timeline, at: int | None) -> tuple[BookState, int]:
     """Return a book's state at a time (by default the latest), and that time.
 
     For a live book the latest time is the wall clock, so its signals expire even if its trading process is down.
@@ -148,7 +148,7 @@ def moment(source: Source, timeline: Timeline, at: int | None) -> tuple[BookStat
     return timeline.state_at(timeline.seq_at(at)), at
 
 
-def signals_of(source: Source, book: Book, state: BookState, now: int) -> list[ActiveSignal]:
+def signals_of(source: ServedBook, book: Book, state: BookState, now: int) -> list[ActiveSignal]:
     """Return the book's votes to BUY or SELL that have not expired or been replaced."""
     clock_of, lasts_ns = clocks(book), book.strategy.bias_ttl_min * NS_PER_MIN
     return [
@@ -159,7 +159,7 @@ def signals_of(source: Source, book: Book, state: BookState, now: int) -> list[A
     ]
 
 
-def cautions(source: Source, timeline: Timeline, problem: str) -> list[str]:
+def cautions(source: ServedBook, timeline: Timeline, problem: str) -> list[str]:
     """Return warnings that a book's votes may not be current: it is a backtest, or its live log has the given
     `problem`.
     """
@@ -168,7 +168,7 @@ def cautions(source: Source, timeline: Timeline, problem: str) -> list[str]:
     return [BACKTEST] if timeline.has_votes else [BACKTEST, NO_VOTES]
 
 
-async def analyze(subject: Subject, problem: str, at: int | None = None, texts: Sequence[str] = ()) -> Analysis:
+async def analyze(subject: AnalysisSubject, problem: str, at: int | None = None, texts: Sequence[str] = ()) -> Analysis:
     """Return the models' last recorded vote and active signal on an instrument, as of `at` (ns) or else now.
 
     Nothing that the book learned later is shown. The built-in voters also give fresh answers on any `texts`. `problem`
@@ -207,7 +207,7 @@ async def analyze(subject: Subject, problem: str, at: int | None = None, texts: 
 
 
 async def ask_now(
-    sources: Sources, commander: Commander, caller: Credential, subject: Subject, key: str
+    sources: ServedBooks, commander: Commander, caller: Credential, subject: AnalysisSubject, key: str
 ) -> list[ModelAnswer]:
     """Have a live book ask its models about an instrument now, and return their answers.
 

@@ -39,7 +39,7 @@ METHOD = (
 )
 
 
-class Columns(NamedTuple):
+class AnswerColumns(NamedTuple):
     """Each model's answers and outcomes as arrays sorted by time, with the combined vote last.
 
     In this form, a year of data is filtered in milliseconds.
@@ -53,7 +53,7 @@ class Columns(NamedTuple):
     outcomes: dict[str, Table]
 
 
-def columns_of(events: Sequence[Event]) -> Columns:
+def columns_of(events: Sequence[Event]) -> AnswerColumns:
     """Build the columns from verdicts, votes and outcomes."""
     symbols: dict[str, int] = defaultdict(lambda: len(symbols))
     results: dict[str, int] = defaultdict(lambda: len(results))
@@ -72,7 +72,9 @@ def columns_of(events: Sequence[Event]) -> Columns:
             outcomes[event.model].append(outcome_row(event, symbols[event.instrument]))
     names = sorted({*answers, *outcomes}, key=lambda name: (name == VOTE_NAME, name))
     tables = {name: table_of(outcomes[name], OUTCOME) for name in names}
-    return Columns(list(symbols), list(results), {name: table_of(answers[name], _ANSWER) for name in names}, tables)
+    return AnswerColumns(
+        list(symbols), list(results), {name: table_of(answers[name], _ANSWER) for name in names}, tables
+    )
 
 
 COLUMNS = Derived(columns_of, VerdictGiven, VerdictFailed, ConsensusReached, ConsensusFailed, OutcomeMeasured)
@@ -164,7 +166,7 @@ class ModelScores(msgspec.Struct, kw_only=True):
     """What a reader must know to judge the figures."""
 
 
-def score_models(book: str, kind: Literal["run", "live"], columns: Columns, wanted: ScoreFilter) -> ModelScores:
+def score_models(book: str, kind: Literal["run", "live"], columns: AnswerColumns, wanted: ScoreFilter) -> ModelScores:
     """Score every model on the rows that pass the filter."""
     outcomes = {name: _filtered(table, columns, wanted) for name, table in columns.outcomes.items()}
     first, last = _span(outcomes.values()) or (0, 0)
@@ -184,7 +186,7 @@ def score_models(book: str, kind: Literal["run", "live"], columns: Columns, want
     )
 
 
-def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
+def _notes(kind: str, columns: AnswerColumns, wanted: ScoreFilter) -> list[str]:
     if not columns.answers:
         return ["The log has no answers of models: the book has asked none, or the run did not keep them."]
     notes = list(METHOD)
@@ -203,7 +205,7 @@ def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
     return notes
 
 
-def _filtered(table: Table, columns: Columns, wanted: ScoreFilter) -> Table:
+def _filtered(table: Table, columns: AnswerColumns, wanted: ScoreFilter) -> Table:
     table = between(table, wanted.start or 0, LATEST_NS if wanted.end is None else wanted.end)
     if wanted.symbol:
         table = where(table, "symbol", columns.symbols.index(wanted.symbol) if wanted.symbol in columns.symbols else -1)
@@ -220,7 +222,7 @@ def _span(tables: Iterable[Table]) -> tuple[int, int] | None:
     return (min(int(at[0]) for at in times), max(int(at[-1]) for at in times) + 1) if times else None
 
 
-def _options(columns: Columns) -> ScoreOptions:
+def _options(columns: AnswerColumns) -> ScoreOptions:
     measured = columns.outcomes.values()
     start, end = _span([*columns.answers.values(), *measured]) or (None, None)
     timeframes = [name for code, name in enumerate(TIMEFRAMES) if any(code in table["timeframe"] for table in measured)]

@@ -9,7 +9,7 @@ from fastapi import APIRouter, Depends, Query
 
 from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.overview import health_of
-from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
+from quorum.reports.explain.causes import CauseChain, DescribedEvent, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState
 from quorum.reports.timeline.timeline import Timeline
@@ -69,7 +69,7 @@ async def _position(timeline: Opened, seq: Seq = None, at: Time = None) -> int:
 Position = Annotated[int, Depends(_position)]
 
 
-class Moment(msgspec.Struct, frozen=True, kw_only=True):
+class BookAtRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A book's state after one journal record, and where that is in the log."""
 
     id: str
@@ -91,16 +91,16 @@ class Moment(msgspec.Struct, frozen=True, kw_only=True):
 class Events(msgspec.Struct, frozen=True, kw_only=True):
     """Events in log order."""
 
-    entries: list[Entry]
+    entries: list[DescribedEvent]
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
+class ShownSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings by section, including defaults. Code is represented by the name of its file."""
 
     settings: dict[str, Any]
 
 
-@router.get("/state", **returns(Moment))
+@router.get("/state", **returns(BookAtRecord))
 async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Position) -> Json:
     """Return positions, working orders, votes and everything pending after a journal record, by default the newest.
 
@@ -109,7 +109,7 @@ async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Positi
     first = min(timeline.first_seq, timeline.last_seq)
     earlier, later = timeline.up_to(seq - 1, 1, GROUPS["decisions"]), timeline.after(seq, 1, GROUPS["decisions"])
     health = health_of(sources, sources.find(book))
-    moment = Moment(
+    moment = BookAtRecord(
         id=book,
         state=timeline.state_at(seq) if health or seq < timeline.last_seq else timeline.final_state(),
         first_seq=first,
@@ -144,7 +144,7 @@ async def list_events(
     return Json(Events(entries=[entry_of(timeline, event) for event in events]))
 
 
-@router.get("/why", **returns(Chain))
+@router.get("/why", **returns(CauseChain))
 async def explain_event(
     timeline: Opened, event: Annotated[str, Query(max_length=500, description="Its id.")], seq: Seq = None
 ) -> Json:
@@ -167,11 +167,11 @@ async def explain_standstill(
     return Json(why_not(timeline, seq, only=instrument))
 
 
-@router.get("/settings", **returns(Settings))
+@router.get("/settings", **returns(ShownSettings))
 async def get_settings(timeline: Opened, seq: Position) -> Json:
     """Return the book's settings after a journal record. Limits that operators changed since are in its state."""
     book: Book = timeline.book_at(seq)
-    return Json(Settings(settings={name: _plain(getattr(book, name)) for name in SHOWN_SETTINGS}))
+    return Json(ShownSettings(settings={name: _plain(getattr(book, name)) for name in SHOWN_SETTINGS}))
 
 
 def _plain(value: object) -> object:

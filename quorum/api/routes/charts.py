@@ -12,12 +12,12 @@ import msgspec
 from fastapi import APIRouter, Query
 from starlette.responses import FileResponse
 
-from quorum.api.chart.indicators import Indicators
+from quorum.api.chart.indicators import ChartIndicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.books import Opened
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.reports.pages.chart import Chart
 from quorum.reports.pages.tear_sheet import TearSheet, read_tear_sheet
 from quorum.reports.timeline.timeline import Timeline
@@ -28,7 +28,7 @@ from quorum.storage.rundir import REPORT, TRIPS, RunDir
 
 MAX_KEPT_RESULTS = 16
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
-_indicators = WeakKeyDictionary[Timeline, dict[str, Indicators]]()
+_indicators = WeakKeyDictionary[Timeline, dict[str, ChartIndicators]]()
 _trades = WeakKeyDictionary[Timeline, Trades]()
 
 
@@ -68,7 +68,7 @@ def get_report(book: BookId, sources: Served) -> FileResponse:
     return FileResponse(path, headers=policy, media_type="application/octet-stream", filename=name)
 
 
-def _file(sources: Sources, book: str, name: str) -> Path | None:
+def _file(sources: ServedBooks, book: str, name: str) -> Path | None:
     """Return a file of a run's folder, if it has it. Raises ArchiveError if the folder contains a link."""
     folder = sources.find(book).folder
     if folder is None or not (folder / name).is_file():
@@ -115,7 +115,7 @@ async def get_chart(
         kept = _indicators.setdefault(timeline, {})
         try:
             if instrument not in kept or kept[instrument].book is not timeline.book:
-                kept[instrument] = Indicators(timeline, instrument, is_live=sources.find(book).kind == "live")
+                kept[instrument] = ChartIndicators(timeline, instrument, is_live=sources.find(book).kind == "live")
             await kept[instrument].draw(timeline, chart)
         except (BookError, TypeError, ValueError) as error:  # a stranger's book may not fit its rule
             chart.notes.append(f"The rule's indicators are not drawn: {error}.")

@@ -21,7 +21,7 @@ from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import LogError, QuorumError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import FILLS, TOPIC_OF
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC, Intake
 
 if TYPE_CHECKING:
@@ -39,13 +39,13 @@ PAGE = 500
 _EVENTS = {"type": "array", "items": {"$ref": "#/components/schemas/Event"}}
 
 
-class Stored(msgspec.Struct, frozen=True):
+class StoredReceipt(msgspec.Struct, frozen=True):
     """The response that confirms that posted events were stored. An event whose id was sent before counts only once."""
 
     count: int
 
 
-class Orders(msgspec.Struct, frozen=True):
+class OrderEvents(msgspec.Struct, frozen=True):
     """Events of the topic `orders`, oldest first."""
 
     events: list[Event]
@@ -71,7 +71,7 @@ class Sender:
         self._publisher.append(publisher)  # one that has failed is of no further use
 
 
-_sending = returns(Stored)
+_sending = returns(StoredReceipt)
 _sending["openapi_extra"]["requestBody"] = {"required": True, "content": {"application/json": {"schema": _EVENTS}}}
 
 
@@ -100,7 +100,7 @@ async def send_events(
         except QuorumError as error:
             raise QuorumError(f"event {number} is refused, so none was stored: {error}") from None
     await sender.send(sources.event_log, events)
-    return Json(Stored(len(events)))
+    return Json(StoredReceipt(len(events)))
 
 
 def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> Event:
@@ -111,7 +111,7 @@ def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Crede
         raise RefusedError(kind, "type", "is neither market data, a text nor an executor's answer", event.id)
     if (scope := "execute" if topic == FILLS else "publish") not in caller.scopes:
         raise _lacks(caller, scope)
-    accepted = intake.accept(Record(topic, 0, 0, now // NS_PER_MS, value, event), now)
+    accepted = intake.accept(RawRecord(topic, 0, 0, now // NS_PER_MS, value, event), now)
     if isinstance(accepted, RecordRefused):
         raise QuorumError(accepted.reason)
     readers = [book for book in books if book.name in accepted[1]]
@@ -126,7 +126,7 @@ def _lacks(caller: Credential, scope: str) -> HTTPException:
     return HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}, which {caller.holder} does not have")
 
 
-@router.get("/books/{book}/topics/orders", **returns(Orders))
+@router.get("/books/{book}/topics/orders", **returns(OrderEvents))
 async def follow_orders(
     book: BookId,
     sources: Served,
@@ -147,4 +147,4 @@ async def follow_orders(
     if offset > len(orders):
         raise QuorumError(f"{book} has only {len(orders):,} such events; is this the log that you followed before?")
     events = orders.page(offset, PAGE)
-    return Json(Orders(events, offset + len(events)))
+    return Json(OrderEvents(events, offset + len(events)))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.api.route_helpers import Json, Served, returns
 from quorum.market.calendar import Clock, clocks
-from quorum.reports.explain.causes import Entry
+from quorum.reports.explain.causes import DescribedEvent
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence
 from quorum.reports.timeline.timeline import Timeline
@@ -27,14 +27,14 @@ router = APIRouter(prefix="/api/v1", tags=["inbox"])
 MAX_ITEMS, MAX_GAPS = 200, 10
 
 
-class Item(Entry, frozen=True, kw_only=True):
+class Item(DescribedEvent, frozen=True, kw_only=True):
     """An entry in the operator's inbox: an event, and the id of its book.
 
     `book` is empty for an alert about the cluster.
     """
 
     book: str
-    subject: Entry | None = None
+    subject: DescribedEvent | None = None
     """The proposal that waits for confirmation, or the text that was flagged."""
     request: TradeRequested | None = None
     """For a manual trade: the request, with its stop and its take-profit."""
@@ -47,14 +47,14 @@ class LessonItem(Item, frozen=True, kw_only=True):
     evidence: list[str]
 
 
-class Gap(msgspec.Struct, frozen=True):
+class DataGap(msgspec.Struct, frozen=True):
     """A time without market data in which at least one bar was due, by the instrument's calendar if it has one."""
 
     start: int
     end: int
 
 
-class Coverage(msgspec.Struct, frozen=True, kw_only=True):
+class DataCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The market data that a book has seen of one instrument, in the loaded part of its log."""
 
     book: str
@@ -64,7 +64,7 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     end: int
     covered_pct: float
     gaps: int
-    longest_gaps: list[Gap]
+    longest_gaps: list[DataGap]
 
 
 class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,7 +86,7 @@ class Inbox(msgspec.Struct, frozen=True, kw_only=True):
     texts: list[Item] = []
     lessons: list[LessonItem] = []
     alerts: list[Item] = []
-    coverage: list[Coverage] = []
+    coverage: list[DataCoverage] = []
     dead_letters: list[DeadLetter] = []
 
 
@@ -130,7 +130,7 @@ async def get_inbox(
 
 
 def _item(book: str, event: Event, subject: Event | None = None) -> Item:
-    about = None if subject is None else Entry(event=subject, sentence=describe(subject))
+    about = None if subject is None else DescribedEvent(event=subject, sentence=describe(subject))
     return Item(book=book, event=event, sentence=describe(event), subject=about)
 
 
@@ -142,7 +142,7 @@ def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
             yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=facts)
 
 
-def _coverage(book: str, timeline: Timeline, instrument: str, clock: Clock, start: int, now: int) -> Coverage:
+def _coverage(book: str, timeline: Timeline, instrument: str, clock: Clock, start: int, now: int) -> DataCoverage:
     prices = timeline.market.get(instrument)
     times = np.concatenate(([start], prices.times, [now])) if prices else np.array([start, now])
     bar_ns = (prices.shortest_bar_ns if prices else 0) or timeline.book.features.bar_s * NS_PER_S
@@ -152,7 +152,7 @@ def _coverage(book: str, timeline: Timeline, instrument: str, clock: Clock, star
     gaps = np.flatnonzero(pauses > 1.5 * bar_ns)
     longest = gaps[np.argsort(-pauses[gaps], kind="stable")[:MAX_GAPS]]
     missing_pct = 100.0 * int((pauses[gaps] - bar_ns).sum()) / max(1, clock.age(start, now)) if prices else 100.0
-    return Coverage(
+    return DataCoverage(
         book=book,
         instrument=instrument,
         events=len(times) - 2,
@@ -160,5 +160,5 @@ def _coverage(book: str, timeline: Timeline, instrument: str, clock: Clock, star
         end=now,
         covered_pct=max(0.0, 100.0 - missing_pct),
         gaps=len(gaps),
-        longest_gaps=[Gap(times.item(i), times.item(i + 1)) for i in longest],
+        longest_gaps=[DataGap(times.item(i), times.item(i + 1)) for i in longest],
     )

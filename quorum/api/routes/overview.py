@@ -12,8 +12,8 @@ from fastapi import APIRouter
 from starlette.responses import StreamingResponse
 
 from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
-from quorum.api.served_books import RunSummary, Source, Sources, StudySummary
-from quorum.api.shared_results import Feed
+from quorum.api.served_books import RunSummary, ServedBook, ServedBooks, StudySummary
+from quorum.api.shared_results import Broadcast
 from quorum.reports.state import BookState
 from quorum.storage.label import Label
 from quorum.streams.ops.status import BookStatus, status_of
@@ -32,7 +32,7 @@ class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
     state: BookState
 
 
-class Run(msgspec.Struct, frozen=True, kw_only=True):
+class ListedRun(msgspec.Struct, frozen=True, kw_only=True):
     """A saved backtest, as the overview lists it."""
 
     id: str
@@ -50,7 +50,7 @@ class Books(msgspec.Struct, frozen=True):
     """Everything that the server shows."""
 
     live: list[LiveBook]
-    runs: list[Run]
+    runs: list[ListedRun]
     studies: dict[str, StudySummary]
     """Sweeps, experiments and arenas by id, the newest first."""
     revision: str
@@ -68,7 +68,7 @@ async def list_books(sources: Served, known: str = "") -> Json:
     """
     await sources.discover()
     listed = [] if known == sources.revision else [*sources.all(), *sources.studies()]
-    runs = [msgspec.convert(each, Run, from_attributes=True) for each in listed if each.folder and not each.study]
+    runs = [msgspec.convert(each, ListedRun, from_attributes=True) for each in listed if each.folder and not each.study]
     studies = {each.id: each.study for each in sorted(listed, key=lambda each: -each.written_at) if each.study}
     live = [
         LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq))
@@ -86,7 +86,7 @@ class EventStream(StreamingResponse):
 
 
 @router.get("/stream", response_class=EventStream)
-async def stream(sources: Served, feed: Annotated[Feed, held("feed")]) -> EventStream:
+async def stream(sources: Served, feed: Annotated[Broadcast, held("feed")]) -> EventStream:
     """Send `{"books": [{"id", "last_seq", "now", "revision"}]}` for the live books, as server-sent events.
 
     One event comes at once, then one after each change: at most every 50 ms, and at least every 15 s. Each has every
@@ -108,7 +108,7 @@ async def stream(sources: Served, feed: Annotated[Feed, held("feed")]) -> EventS
     return EventStream(events(), headers={"x-accel-buffering": "no"})
 
 
-def _heads(sources: Sources) -> str:
+def _heads(sources: ServedBooks) -> str:
     live = sources.live().items()
     heads = [
         {"id": each.id, "last_seq": log.last_seq, "now": log.now, "revision": log.changes.total()} for each, log in live
@@ -116,7 +116,7 @@ def _heads(sources: Sources) -> str:
     return f"data: {msgspec.json.encode({'books': heads}).decode()}\n\n"
 
 
-def health_of(sources: Sources, source: Source) -> BookStatus | None:
+def health_of(sources: ServedBooks, source: ServedBook) -> BookStatus | None:
     """Return the health of a live book, or None for a run."""
     if source.kind != "live" or sources.follower is None:
         return None
@@ -124,7 +124,7 @@ def health_of(sources: Sources, source: Source) -> BookStatus | None:
     return status_of(view, time.time_ns(), timeline.state_at(timeline.last_seq))
 
 
-def _problems(sources: Sources, shown: set[str]) -> list[str]:
+def _problems(sources: ServedBooks, shown: set[str]) -> list[str]:
     problems = [sources.problem, *sources.skipped] if sources.problem else list(sources.skipped)
     if follower := sources.follower:
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):

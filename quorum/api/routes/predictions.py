@@ -24,8 +24,8 @@ from quorum.api.predictions.analysis import (
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
 from quorum.api.predictions.scores import COLUMNS, ModelScores, ScoreFilter, score_models, scores_csv
 from quorum.api.route_helpers import Caller, Commands, Json, RetryKey, Served, Time, require, returns
-from quorum.api.served_books import Sources
-from quorum.api.shared_results import Feed
+from quorum.api.served_books import ServedBooks
+from quorum.api.shared_results import Broadcast
 from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import Timeframe
@@ -91,7 +91,7 @@ Filter = Annotated[ScoreFilter, Depends(_filter)]
 router = APIRouter(tags=["predictions"])
 
 
-async def scores_of(sources: Sources, book: str, symbol: str | None, wanted: ScoreFilter) -> ModelScores:
+async def scores_of(sources: ServedBooks, book: str, symbol: str | None, wanted: ScoreFilter) -> ModelScores:
     """Score a book's models, on one symbol or on all."""
     source, timeline = sources.find(book), await sources.open(book)
     if symbol:
@@ -204,9 +204,9 @@ async def prediction_stream(socket: WebSocket, sources: Served, symbol: str, boo
                 await socket.close(status.WS_1008_POLICY_VIOLATION)
 
 
-async def _send_analyses(socket: WebSocket, sources: Sources, symbol: str, book: str | None) -> str:
+async def _send_analyses(socket: WebSocket, sources: ServedBooks, symbol: str, book: str | None) -> str:
     """Send analyses until there is none to send, and return the reason."""
-    feed: Feed = socket.app.state.feed
+    feed: Broadcast = socket.app.state.feed
 
     async def build() -> str:
         analysis = await analyze(await find_subject(sources, symbol, book), sources.problem)

@@ -23,7 +23,7 @@ from quorum.schemas.fields import Count, Percentage, Time
 
 if TYPE_CHECKING:
     from quorum.streams.event_log import EventLog
-    from quorum.streams.ops.live_timelines import Follower
+    from quorum.streams.ops.live_timelines import TimelineFollower
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["targets"])
 
@@ -94,7 +94,7 @@ def _event_of(body: bytes, book: str, holder: str) -> TargetsStated:
     return event
 
 
-def _processed_as(follower: Follower, event: TargetsStated) -> int:
+def _processed_as(follower: TimelineFollower, event: TargetsStated) -> int:
     """Return the journal record once the desk has processed it, or 0. Raises HTTPException if the sequencer refuses."""
     if letter := next((each for each in follower.dead_letters if each.key == event.id), None):
         raise HTTPException(HTTPStatus.CONFLICT, f"the targets were refused: {letter.reason}")

@@ -16,9 +16,9 @@ from quorum.api.idempotent_commands import Receipt
 from quorum.api.route_helpers import BookId, Caller, Commands, Json, Reason, RetryKey, Served, needs, returns
 from quorum.api.routes.books import Opened
 from quorum.api.routes.overview import health_of
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.api.trading.account import DETAILS, account_of, order_of
-from quorum.api.trading.views import Account, Order
+from quorum.api.trading.views import AccountView, OrderView
 from quorum.reports.candles import Candles, Shares
 from quorum.reports.timeframes import Timeframe
 from quorum.reports.timeline.timeline import Timeline
@@ -58,7 +58,7 @@ class LeverageRequest(BaseModel, extra="forbid"):
     reason: Reason
 
 
-@router.get("/account", **returns(Account))
+@router.get("/account", **returns(AccountView))
 async def get_account(book: BookId, sources: Served, timeline: Opened) -> Json:
     """Return the book's money, last prices, positions and open orders."""
     health = health_of(sources, sources.find(book))
@@ -93,7 +93,7 @@ async def get_candles(
     return Json(Candles(**{name: getattr(candles, name)[first:] for name in Candles.__struct_fields__}))
 
 
-@router.post("/orders", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Order))
+@router.post("/orders", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(OrderView))
 async def create_order(
     commander: Commands,
     caller: Caller,
@@ -112,11 +112,13 @@ async def create_order(
     fields, until = given.model_dump() | {"needs_confirmation": True}, time.monotonic() + wait_s
     receipt = await commander.send(caller, book, TradeRequested, fields, wait_s, idempotency_key)
 
-    def current() -> Order:
+    def current() -> OrderView:
         if isinstance(sent := timeline.get(receipt.id, ["control"]), TradeRequested):
             return order_of(timeline, sent)
         detail = DETAILS["pending"]
-        return Order(id=receipt.id, instrument=given.instrument, target=given.target, status="pending", detail=detail)
+        return OrderView(
+            id=receipt.id, instrument=given.instrument, target=given.target, status="pending", detail=detail
+        )
 
     is_answered = await _await_answer(sources, receipt, lambda: current().status != "pending", until)
     if (order := current()).status == "rejected":
@@ -124,13 +126,15 @@ async def create_order(
     return Json(order, HTTPStatus.OK if is_answered else HTTPStatus.ACCEPTED)
 
 
-@router.get("/orders/{order:path}", **returns(Order))
+@router.get("/orders/{order:path}", **returns(OrderView))
 async def get_order(timeline: Opened, order: str) -> Json:
     """Return what has come of a manual order."""
     return Json(order_of(timeline, _request(timeline, order)))
 
 
-@router.delete("/orders/{order:path}", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Order))
+@router.delete(
+    "/orders/{order:path}", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(OrderView)
+)
 async def cancel_order(
     commander: Commands,
     caller: Caller,
@@ -169,7 +173,7 @@ async def propose_leverage(
     return Json(receipt, HTTPStatus.OK if receipt.status == "done" else HTTPStatus.ACCEPTED)
 
 
-async def _await_answer(sources: Sources, receipt: Receipt, is_answered: Callable[[], bool], until: float) -> bool:
+async def _await_answer(sources: ServedBooks, receipt: Receipt, is_answered: Callable[[], bool], until: float) -> bool:
     """Return whether this server has read the book's answer in time. Raises HTTPException for a refused command."""
     if receipt.status == "refused":
         raise HTTPException(HTTPStatus.CONFLICT, receipt.detail)

@@ -18,12 +18,12 @@ from fastapi import APIRouter, FastAPI, HTTPException, Query
 from pydantic import BaseModel
 
 from quorum.api.route_helpers import Json, Served, held, needs, returns
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.api.work.drafts import WhatIfRequest
-from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
+from quorum.replay.difference.changes import Changeable, WhatIfChange, changeable, changed_book
 from quorum.replay.difference.child_process import in_child
-from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
-from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of, replay_changed
+from quorum.replay.difference.comparison import PAGE, RunComparison, compare_runs
+from quorum.replay.difference.whatif import FROM_LIVE, AnswerCounts, answers_of, replay_changed
 from quorum.replay.frictions.table import Frictions, frictions_of
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import QuorumError
@@ -42,8 +42,8 @@ class WhatIf(msgspec.Struct, frozen=True):
     """A finished what-if. `book` is the id of the new run, which is B in the comparison."""
 
     book: str
-    answers: list[Answers]
-    comparison: Comparison
+    answers: list[AnswerCounts]
+    comparison: RunComparison
 
 
 def _versions(*folders: Path) -> object:
@@ -54,10 +54,10 @@ def _versions(*folders: Path) -> object:
 class WhatIfs:
     """Runs a few what-ifs at a time, and keeps the latest in a temporary folder, and recent comparisons in memory."""
 
-    def __init__(self, opened: ExitStack, sources: Sources) -> None:
+    def __init__(self, opened: ExitStack, sources: ServedBooks) -> None:
         self._opened, self._sources = opened, sources
         self._comparing = asyncio.Lock()
-        self._comparisons: dict[object, Comparison] = {}
+        self._comparisons: dict[object, RunComparison] = {}
         self._numbers = count(1)
         self._running: list[Path] = []
         """The runs that are being replayed."""
@@ -70,7 +70,7 @@ class WhatIfs:
         folder = TemporaryDirectory(prefix="quorum-what-if-", ignore_cleanup_errors=True)
         return Path(self._opened.enter_context(folder)).resolve()
 
-    async def compare(self, a: Path, b: Path) -> Comparison:
+    async def compare(self, a: Path, b: Path) -> RunComparison:
         """Compare two runs. One comparison is computed at a time, so requests for the same one share the work."""
         key = _versions(a, b)
         if key not in self._comparisons:
@@ -79,7 +79,7 @@ class WhatIfs:
                     self._remember(key, await in_child(partial(compare_runs, a, b)))
         return self._comparisons[key]
 
-    def _remember(self, key: object, comparison: Comparison) -> None:
+    def _remember(self, key: object, comparison: RunComparison) -> None:
         self._comparisons = dict([*self._comparisons.items(), (key, comparison)][-MAX_COMPARISONS:])
 
     @contextmanager
@@ -98,7 +98,7 @@ class WhatIfs:
             finished = await asyncio.to_thread(Finished.read, run)
             return await in_child(partial(frictions_of, finished))
 
-    async def run(self, original: Path, change: Change) -> WhatIf:
+    async def run(self, original: Path, change: WhatIfChange) -> WhatIf:
         """Repeat a run with a change, add the new run to those that the server shows, and return the comparison."""
         with self._replaying(original):
             out = self._root / f"what-if-{next(self._numbers)}"
@@ -129,7 +129,7 @@ def _bytes_in(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*"))
 
 
-def run_folder(sources: Sources, book: str) -> Path:
+def run_folder(sources: ServedBooks, book: str) -> Path:
     """Return the folder of a run. Raises QuorumError for any other id."""
     folder = sources.find(book).folder
     if folder is None:
@@ -148,7 +148,7 @@ router = APIRouter(prefix="/api/v1", tags=["what if"], lifespan=_lifespan)
 Replays = Annotated[WhatIfs, held("what_ifs")]
 
 
-@router.get("/compare", **returns(Comparison))
+@router.get("/compare", **returns(RunComparison))
 async def compare(
     what_ifs: Replays,
     sources: Served,
@@ -171,7 +171,7 @@ async def what_if_options(sources: Served, book: str) -> Json:
 @router.post("/books/{book}/what-if", dependencies=[needs("replay")], **returns(WhatIf))
 async def what_if(what_ifs: Replays, sources: Served, book: str, body: WhatIfRequest) -> Json:
     """Replay a run's inputs with a change, and answer when that is done. Calls no paid model. Needs `replay`."""
-    folder, change = run_folder(sources, book), Change(**body.model_dump())
+    folder, change = run_folder(sources, book), WhatIfChange(**body.model_dump())
     await asyncio.to_thread(lambda: changed_book(Finished.read(folder).book, change))  # refuses without a process
     return Json(await what_ifs.run(folder, change))
 

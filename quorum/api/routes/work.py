@@ -20,10 +20,10 @@ from quorum.api.errors import without_paths
 from quorum.api.route_helpers import Caller, Json, Served, require, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.api.security.login import Granted
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.api.work.deleting import delete_result
-from quorum.api.work.drafts import Draft, Planner, Word, check_name, free_name
-from quorum.api.work.jobs import Job, Jobs, Plan
+from quorum.api.work.drafts import BookDraft, Planner, Word, check_name, free_name
+from quorum.api.work.jobs import Job, JobPlan, Jobs
 from quorum.api.work.sweep_rows import row_plan
 from quorum.api.work.tickers import TickerRequest, ticker_models, ticker_plan
 from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
@@ -69,7 +69,7 @@ class Bases(msgspec.Struct, frozen=True):
     """How to install what language models need; empty if it is installed."""
 
 
-class Form(msgspec.Struct):
+class BookForm(msgspec.Struct):
     """The form for a new book: its options and, for each action, the commands that would run or why they cannot."""
 
     options: Changeable
@@ -84,7 +84,7 @@ class Form(msgspec.Struct):
     errors: dict[str, str] = {}
 
 
-class JobRequest(Draft):
+class JobRequest(BookDraft):
     """A request to start a job: the book as drafted on the form, and an action such as backtesting or saving it."""
 
     action: OnDraft
@@ -151,7 +151,7 @@ async def upload(request: Request, jobs: Working, sent: Annotated[Upload, Query(
     command = ["import", *(f"{folder}/{file}" for file in sent.file), "--into", archive]
     command += [f"--{option.replace('_', '-')}={value}" for option, value in options if value]
     store = partial(_store, request.stream(), sent, jobs.workspace, jobs.workspace.root / folder)
-    return Json(await jobs.start(Plan("import", name, [command], [folder, archive]), store))
+    return Json(await jobs.start(JobPlan("import", name, [command], [folder, archive]), store))
 
 
 async def _store(body: AsyncIterator[bytes], sent: Upload, workspace: Workspace, folder: Path) -> None:
@@ -170,18 +170,18 @@ async def _store(body: AsyncIterator[bytes], sent: Upload, workspace: Workspace,
         raise QuorumError(f"the upload cannot be stored: {error.strerror}") from None
 
 
-def _planner(draft: Draft, jobs: Jobs | None, sources: Sources) -> Planner:
+def _planner(draft: BookDraft, jobs: Jobs | None, sources: ServedBooks) -> Planner:
     run = run_folder(sources, draft.base) if draft.base.startswith(("run:", "live:")) else None
     return Planner(draft, jobs.workspace if jobs else None, run)
 
 
-@router.post("/drafts", **returns(Form))
-def check_draft(request: Request, caller: Caller, sources: Served, draft: Draft) -> Json:
+@router.post("/drafts", **returns(BookForm))
+def check_draft(request: Request, caller: Caller, sources: Served, draft: BookDraft) -> Json:
     """Return what a draft may change, and the commands that a job would run for it. Changes nothing."""
     if "work" not in caller.scopes:
         require(caller, "replay")
     planner = _planner(draft, request.app.state.jobs if "work" in caller.scopes else None, sources)
-    form = Form(planner.options, planner.featured(), planner.implied(), planner.name)
+    form = BookForm(planner.options, planner.featured(), planner.implied(), planner.name)
     with suppress(QuorumError):  # it is also the error of the action `sweep`
         form.swept = planner.swept
     for action in get_args(OnDraft):
@@ -213,7 +213,7 @@ async def open_row(jobs: Working, sources: Served, study: str, rank: int) -> Jso
     The job fails unless the run has the row's result. If that run already exists, the job is done at once.
     """
     found = await asyncio.to_thread(row_plan, sources.find_result(study)[1], rank, jobs.workspace)
-    if isinstance(found, Plan):
+    if isinstance(found, JobPlan):
         return Json(await jobs.start(found))
     return Json(Job("", "replay", found.name, "", "done", result=sources.add_run(found).id))
 

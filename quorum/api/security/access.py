@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials, Scope
+from quorum.api.security.credentials import READ_ONLY, SCOPES, CredentialFolder, Scope
 from quorum.schemas.errors import QuorumError
 
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "[::1]"})
@@ -14,7 +14,7 @@ HOST = re.compile(r"(?P<name>[a-z0-9._-]+|\[[0-9a-f:]+\])(?::(?P<port>[0-9]{1,5}
 
 
 @dataclass(frozen=True)
-class Rate:
+class RequestRate:
     """A limit on the requests of one credential."""
 
     per_s: float
@@ -22,17 +22,17 @@ class Rate:
 
 
 @dataclass(frozen=True)
-class Access:
+class ServerAccess:
     """Who may use a server, and how much."""
 
-    credentials: Credentials
+    credentials: CredentialFolder
     origins: tuple[str, ...] = ()
     """Addresses besides loopback at which clients reach the server, as `origin_of` returns them."""
     scopes: frozenset[Scope] = SCOPES
     """No credential gets more than these."""
-    reads: Rate = Rate(300, 3_000)
+    reads: RequestRate = RequestRate(300, 3_000)
     """A dragged slider makes up to three requests in each of 60 frames per second."""
-    writes: Rate = Rate(10, 200)
+    writes: RequestRate = RequestRate(10, 200)
     max_open: int = 1_000
     """Unfinished requests and streams of one credential."""
     max_body_bytes: int = 65_536
@@ -63,14 +63,14 @@ def _name(host: str) -> str:
     return found["name"] if found else ""
 
 
-def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> Access:
+def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> ServerAccess:
     """Build the access policy of a server that listens on `host`, and that browsers reach at `urls`.
 
     Raises QuorumError if `host` is not a loopback address and `urls` is empty.
     """
     if in_url(host) not in LOOPBACK and not urls:
         raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
-    return Access(Credentials(), tuple(map(origin_of, urls)), READ_ONLY if read_only else SCOPES)
+    return ServerAccess(CredentialFolder(), tuple(map(origin_of, urls)), READ_ONLY if read_only else SCOPES)
 
 
 def in_url(host: str) -> str:

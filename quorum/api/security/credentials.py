@@ -63,7 +63,7 @@ def digest(secret: str) -> str:
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()
 
 
-class Credentials:
+class CredentialFolder:
     """The credentials in a folder; by default QUORUM_TOKEN_DIR, or ~/.config/quorum/tokens."""
 
     def __init__(self, folder: Path | None = None, clock: Callable[[], float] = time.time) -> None:

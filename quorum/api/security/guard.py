@@ -19,7 +19,7 @@ from starlette.requests import HTTPConnection
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from quorum.api.security.access import HOST, Access, Rate
+from quorum.api.security.access import HOST, RequestRate, ServerAccess
 from quorum.api.security.credentials import Credential, Kind, digest
 
 PROOF = "x-quorum-proof"
@@ -47,7 +47,7 @@ def cookie_name(request: HTTPConnection) -> str:
 class Bucket:
     """A token bucket that limits the rate of requests."""
 
-    def __init__(self, rate: Rate) -> None:
+    def __init__(self, rate: RequestRate) -> None:
         self._rate, self._left, self._at_s = rate, float(rate.burst), time.monotonic()
 
     def take(self) -> bool:
@@ -76,7 +76,7 @@ class Guard:
     def __init__(
         self,
         app: ASGIApp,
-        access: Access,
+        access: ServerAccess,
         public: Container[str] = (),
         is_urgent: Callable[[Scope], bool] = lambda _: False,
         uploads: Container[str] = (),

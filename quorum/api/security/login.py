@@ -12,13 +12,13 @@ from fastapi import APIRouter, Body, HTTPException, Request
 from starlette.responses import FileResponse, JSONResponse, Response
 
 from quorum.api.route_helpers import Caller, Json, held, returns
-from quorum.api.security.access import Access
+from quorum.api.security.access import ServerAccess
 from quorum.api.security.credentials import SESSION_S, Kind, Scope, digest
 from quorum.api.security.guard import cookie_name
 from quorum.schemas.base import NS_PER_S
 
 PUBLIC = {"/login": "login.html", "/login.js": "login.js", "/login.css": "login.css"}
-Granted = Annotated[Access, held("access")]
+Granted = Annotated[ServerAccess, held("access")]
 router = APIRouter()
 
 

@@ -1,4 +1,4 @@
-"""Builds a book's `Account` from its timeline, and follows each manual request to risk, a person and the venue."""
+"""Builds a book's `AccountView` from its timeline, and follows each manual request to risk, a person and the venue."""
 
 from __future__ import annotations
 
@@ -7,10 +7,18 @@ from decimal import Decimal
 from functools import partial
 from typing import TypeVar
 
-from quorum.api.trading.views import Account, Order, OrderStatus, Position, Quote, Ticker, VenueOrder
+from quorum.api.trading.views import (
+    AccountView,
+    OrderStatus,
+    OrderView,
+    PositionView,
+    QuoteView,
+    TickerView,
+    VenueOrder,
+)
 from quorum.ledger.money import ZERO, exact, to_cent
 from quorum.reports.explain.checks import describe_rejection
-from quorum.reports.state import BookState, InstrumentState
+from quorum.reports.state import BookState, InstrumentStatus
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument
@@ -41,7 +49,7 @@ DETAILS: dict[OrderStatus, str] = {
 }
 
 
-def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Account:
+def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> AccountView:
     """Return a book's cash, prices, positions and open orders after its newest journal record.
 
     `now` is the current time in ns for a live book, and None for a finished run.
@@ -52,7 +60,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
     positions = [_position(held[each.instrument], each) for each in tickers if held[each.instrument].quantity]
     gross = sum((abs(each.notional) for each in positions), ZERO)
     most_pct = state.changed_limits.get("max_exposure_pct", book.risk.max_exposure_pct)
-    return Account(
+    return AccountView(
         book=id,
         at=state.at,
         status=status,
@@ -75,14 +83,14 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
 
 
 def _ticker(
-    timeline: Timeline, book: Book, state: BookState, terms: Instrument, held: InstrumentState, now: int | None
-) -> Ticker:
+    timeline: Timeline, book: Book, state: BookState, terms: Instrument, held: InstrumentStatus, now: int | None
+) -> TickerView:
     sides: list[Target] = ["long", "short"] if terms.shortable else ["long"]
     halted = {each.key for each in state.breakers if each.response in HALTING}
     is_halted = terms.kept_flat or state.book in halted or terms.id in halted
     if terms.expiry and not book.is_current(terms, now or state.at):
         sides = []
-    return Ticker(
+    return TickerView(
         instrument=terms.id,
         price=held.price,
         priced_at=held.priced_at,
@@ -95,20 +103,20 @@ def _ticker(
     )
 
 
-def _quote(timeline: Timeline, instrument: str, priced_at: int) -> Quote | None:
+def _quote(timeline: Timeline, instrument: str, priced_at: int) -> QuoteView | None:
     prices = timeline.market[instrument]
     for row in range(prices.row_at(timeline.last_seq), -1, -1)[:MAX_QUOTE_ROWS]:
         event = prices.event(row, timeline.book.name)
         if priced_at - event.occurred_at > MAX_QUOTE_LAG_NS:
             break
         if isinstance(event, QuoteTicked):
-            return Quote(event.bid, event.ask, event.bid_size, event.ask_size, event.occurred_at, event.depth)
+            return QuoteView(event.bid, event.ask, event.bid_size, event.ask_size, event.occurred_at, event.depth)
     return None
 
 
-def _position(held: InstrumentState, ticker: Ticker) -> Position:
+def _position(held: InstrumentStatus, ticker: TickerView) -> PositionView:
     price = exact(held.price) if held.price else held.average_price or ZERO
-    return Position(
+    return PositionView(
         instrument=held.instrument,
         quantity=held.quantity,
         average_price=held.average_price,
@@ -120,7 +128,7 @@ def _position(held: InstrumentState, ticker: Ticker) -> Position:
     )
 
 
-def _open_orders(timeline: Timeline, state: BookState) -> Iterator[Order]:
+def _open_orders(timeline: Timeline, state: BookState) -> Iterator[OrderView]:
     """Yield the manual requests that wait for a person, or whose entry or exit is working."""
     approvals = (timeline.get(each.order.approval) for each in state.orders if each.order.role in ("entry", "exit"))
     ids = {each.request for each in approvals if isinstance(each, TradeApproved)}
@@ -129,13 +137,13 @@ def _open_orders(timeline: Timeline, state: BookState) -> Iterator[Order]:
             yield order_of(timeline, request)
 
 
-def order_of(timeline: Timeline, request: TradeRequested) -> Order:
+def order_of(timeline: Timeline, request: TradeRequested) -> OrderView:
     """Return the current status of a manual order request."""
 
     def since(kind: type[E]) -> list[E]:
         return timeline.between(request.seq, timeline.last_seq, kind)
 
-    order = partial(Order, id=request.id, instrument=request.instrument, target=request.target)
+    order = partial(OrderView, id=request.id, instrument=request.instrument, target=request.target)
     if alert := next((each for each in since(AlertRaised) if request.id in (each.refuses, each.cause)), None):
         return order(status="rejected" if alert.refuses else "ended", detail=alert.text)
     approvals = {each.id: each for each in since(TradeApproved) if each.request == request.id}

@@ -10,13 +10,18 @@ from msgspec.structs import replace
 
 from quorum.agents.commands.manual_trades import changed_since, in_words
 from quorum.api.idempotent_commands import Receipt
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.events.accounting import PositionChanged
 
 
 async def close_position(
-    sources: Sources, book: str, instrument: str, meant: Decimal, wait_s: float, send: Callable[..., Awaitable[Receipt]]
+    sources: ServedBooks,
+    book: str,
+    instrument: str,
+    meant: Decimal,
+    wait_s: float,
+    send: Callable[..., Awaitable[Receipt]],
 ) -> Receipt:
     """Send a request to go flat with `send`, which is `Commander.send` with its arguments, and follow it for `wait_s`.
 

@@ -18,7 +18,7 @@ from quorum.schemas.events.execution import OrderRole, Side
 OrderStatus = Literal["pending", "rejected", "awaiting_confirmation", "working", "canceling", "filled", "ended"]
 
 
-class Quote(msgspec.Struct, frozen=True, omit_defaults=True):
+class QuoteView(msgspec.Struct, frozen=True, omit_defaults=True):
     """The best bid and ask."""
 
     bid: float
@@ -30,7 +30,7 @@ class Quote(msgspec.Struct, frozen=True, omit_defaults=True):
     """The same four numbers for each further level, if the feed has any."""
 
 
-class Ticker(msgspec.Struct, frozen=True, kw_only=True):
+class TickerView(msgspec.Struct, frozen=True, kw_only=True):
     """An instrument's last price and its trading filters."""
 
     instrument: str
@@ -38,7 +38,7 @@ class Ticker(msgspec.Struct, frozen=True, kw_only=True):
     priced_at: int | None
     is_stale: bool
     """Whether the price is older than `risk.max_price_age_s` by the server's clock. Always true for a run."""
-    quote: Quote | None
+    quote: QuoteView | None
     """Null if the book has no quote from the time of its last price."""
     lot_size: Decimal
     multiplier: Decimal
@@ -47,7 +47,7 @@ class Ticker(msgspec.Struct, frozen=True, kw_only=True):
     """Sides that the instrument's settings and the breakers allow."""
 
 
-class Position(msgspec.Struct, frozen=True, kw_only=True):
+class PositionView(msgspec.Struct, frozen=True, kw_only=True):
     """An open position. `quantity` and `notional` are negative if it is short."""
 
     instrument: str
@@ -73,7 +73,7 @@ class VenueOrder(msgspec.Struct, frozen=True, kw_only=True):
     """Its limit or trigger price."""
 
 
-class Order(msgspec.Struct, frozen=True, kw_only=True):
+class OrderView(msgspec.Struct, frozen=True, kw_only=True):
     """A manual request, and what has come of it so far."""
 
     id: str
@@ -89,7 +89,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     """Its exit and its entry."""
 
 
-class Account(msgspec.Struct, frozen=True, kw_only=True):
+class AccountView(msgspec.Struct, frozen=True, kw_only=True):
     """A book's money, prices, positions and open orders, by its own log. The venue is not asked."""
 
     book: str
@@ -109,10 +109,10 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     slippage_bps: float
     accepts_orders: bool
     breakers: list[Breaker]
-    tickers: list[Ticker]
-    positions: list[Position]
+    tickers: list[TickerView]
+    positions: list[PositionView]
     venue_orders: list[VenueOrder]
-    open_orders: list[Order]
+    open_orders: list[OrderView]
     real_money: bool = False
     """Whether this is a live book with a real account, or with an executor of your own, which may have one."""
     positions_known: bool = True

@@ -18,7 +18,7 @@ from typing import Annotated, Any, cast
 import msgspec
 from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
 
-from quorum.api.work.jobs import Action, Plan
+from quorum.api.work.jobs import Action, JobPlan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.models.prices import check_own_prices
@@ -26,7 +26,7 @@ from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
 from quorum.display.formats import iso
 from quorum.replay.difference import changes
-from quorum.replay.difference.changes import Change, Changeable, ModelOption
+from quorum.replay.difference.changes import Changeable, ModelOption, WhatIfChange
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
@@ -68,7 +68,7 @@ class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False)
     rule: Word | None = Field(default=None, description="Name of a rule. Its parameters go into `settings`.")
 
 
-class Draft(WhatIfRequest):
+class BookDraft(WhatIfRequest):
     """A new book as drafted in the web UI: an existing archive, book or run, and the changes to apply to it."""
 
     base: Word = Field(description="An archive or a book from /api/v1/workspace, or the id of a run.")
@@ -87,7 +87,7 @@ class Draft(WhatIfRequest):
 class Planner:
     """Turns a book drafted in the web UI into `quorum` commands, and lists its options. Methods raise QuorumError."""
 
-    def __init__(self, draft: Draft, workspace: Workspace | None, run: Path | None) -> None:
+    def __init__(self, draft: BookDraft, workspace: Workspace | None, run: Path | None) -> None:
         """`run` is the folder of the draft's base, if that is a run."""
         self._draft, self._workspace = draft, workspace
         self.run = Finished.read(run) if run else None
@@ -201,7 +201,7 @@ class Planner:
         """The number of runs that a sweep makes."""
         return prod(map(len, self.varied.values())) if self.varied else 0
 
-    def plan(self, action: Action, *, is_preview: bool = False) -> Plan:
+    def plan(self, action: Action, *, is_preview: bool = False) -> JobPlan:
         """Return the `quorum` commands that carry out an action, such as "replay" or "save", on the drafted book.
 
         A preview checks only the first and the last run of a sweep, so that a form answers at once. It must not be run.
@@ -226,7 +226,7 @@ class Planner:
         for code in book.code:
             require_trusted(code)
         if action == "save":
-            return Plan(action, name, commands, creates, (book,))
+            return JobPlan(action, name, commands, creates, (book,))
         saved = book
         if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
             book = self.workspace.book(settings := with_values(settings, variables))
@@ -239,7 +239,7 @@ class Planner:
             book = self.workspace.book(settings := with_values(settings, assignments(overrides)))
         rows = self._swept_books(settings, book, is_preview=is_preview) if action == "sweep" else ()
         name = book.name if action == "paper" else name
-        return Plan(action, name, [*commands, command], creates, (saved, book, *rows), spends)
+        return JobPlan(action, name, [*commands, command], creates, (saved, book, *rows), spends)
 
     def _swept_books(self, settings: dict[str, Any], book: Book, *, is_preview: bool) -> list[Book]:
         if not self.swept:
@@ -286,18 +286,18 @@ class Planner:
             raise BookError("max_usd must not be negative")
         return _set({"budget.per_run_usd": usd})
 
-    def _what_if(self, changed: dict[str, Any]) -> Plan:
+    def _what_if(self, changed: dict[str, Any]) -> JobPlan:
         draft, before, rule = self._draft, self._base.analysts.models, changed.get("strategy.rule", "")
         if draft.start or draft.end:
             raise BookError("a what-if covers the period of its run; save it as a book to choose another")
         settings, file = self.implied() | draft.settings, self._files.get(rule)
-        change = Change(settings=settings, models=draft.models, rule=None if file else rule or None)
+        change = WhatIfChange(settings=settings, models=draft.models, rule=None if file else rule or None)
         after = changes.changed_book(self._base, change, file).analysts.models
         options = [*(["--rule", rule] if rule else ()), *_set(settings)]
         options += [f"--without={name}" for name in before if name not in after]
         options += [f"--with={name}" for name in after if name not in before]
         out = f"{RUNS}/{self.name}"
-        return Plan("replay", self.name, [["replay", self._like, *options, "--out", out]], [out], (self._base,))
+        return JobPlan("replay", self.name, [["replay", self._like, *options, "--out", out]], [out], (self._base,))
 
     @cached_property
     def _settings_of_run(self) -> dict[str, Any]:

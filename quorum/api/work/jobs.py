@@ -22,7 +22,7 @@ from typing import Literal
 import msgspec
 
 from quorum.api.errors import without_paths
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.api.work.workspace import Workspace
 from quorum.connectors.environment import VARIABLES
 from quorum.runtime.import_path import safe_variables
@@ -39,7 +39,7 @@ GRACE_S = 30
 _MISSING_EXTRA = re.compile(r"(quorum: )?[\w.-]+ is not installed; ")
 
 
-class Plan(msgspec.Struct, frozen=True):
+class JobPlan(msgspec.Struct, frozen=True):
     """The arguments of each command of a job, and the new paths that they write; the last is its result."""
 
     action: Action
@@ -77,7 +77,7 @@ class Job(msgspec.Struct):
 class Jobs:
     """The running jobs, and the latest that have ended."""
 
-    def __init__(self, workspace: Workspace, sources: Sources) -> None:
+    def __init__(self, workspace: Workspace, sources: ServedBooks) -> None:
         self.workspace, self._sources = workspace, sources
         self.listed: dict[str, Job] = {}
         self._running: dict[str, tuple[asyncio.Event, asyncio.Task[None]]] = {}
@@ -88,7 +88,7 @@ class Jobs:
             raise NotFoundError("there is no such job; /api/v1/jobs lists them")
         return self.listed[id]
 
-    async def start(self, plan: Plan, prepare: Callable[[], Awaitable[None]] | None = None) -> Job:
+    async def start(self, plan: JobPlan, prepare: Callable[[], Awaitable[None]] | None = None) -> Job:
         """Reserve a plan's output paths, start its commands in the background, and return the job.
 
         `prepare` is awaited in between, for example to save an upload. Raises QuorumError.
@@ -122,7 +122,7 @@ class Jobs:
             stopping.set()
         await asyncio.shield(asyncio.gather(*(task for _, task in running)))
 
-    async def _run(self, job: Job, plan: Plan, stopping: asyncio.Event) -> None:
+    async def _run(self, job: Job, plan: JobPlan, stopping: asyncio.Event) -> None:
         try:
             with TemporaryDirectory(prefix="quorum-job-", ignore_cleanup_errors=True) as scratch:
                 await self._execute(job, plan, stopping, scratch)
@@ -144,7 +144,7 @@ class Jobs:
         """Return a line without the server's paths, unless it is a command that installs an extra and needs them."""
         return line if _MISSING_EXTRA.match(line) else without_paths(line, self._sources)
 
-    async def _execute(self, job: Job, plan: Plan, stopping: asyncio.Event, scratch: str) -> None:
+    async def _execute(self, job: Job, plan: JobPlan, stopping: asyncio.Event, scratch: str) -> None:
         """Run the commands until they end or are stopped. Raises QuorumError with the sentence of one that fails."""
         work = json.dumps([plan.commands, list(map(book_digest, plan.books))])
         command = sys.executable, "-u", "-m", "quorum.cli.job", work
@@ -172,7 +172,7 @@ class Jobs:
                 raise QuorumError(job.output.pop().removeprefix("quorum: "))
             raise QuorumError(f"the command ended with exit code {child.returncode}; run it in a terminal")
 
-    async def _follow(self, child: asyncio.subprocess.Process, job: Job, plan: Plan) -> None:
+    async def _follow(self, child: asyncio.subprocess.Process, job: Job, plan: JobPlan) -> None:
         from quorum.display.console import PROGRESS_MARK  # noqa: PLC0415 - slow to import
 
         assert child.stdout  # noqa: S101 - a pipe

@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-from quorum.api.work.jobs import Plan
+from quorum.api.work.jobs import JobPlan
 from quorum.api.work.workspace import RUNS, Workspace
 from quorum.connectors.files.untrusted_paths import is_inside
 from quorum.replay.difference.sweep_row import RowReplay
@@ -18,7 +18,7 @@ MAX_STEM = 44
 """Leaves room for the row's number in the 60 characters of an id."""
 
 
-def row_plan(sweep: Path, rank: int, workspace: Workspace) -> Plan | Path:
+def row_plan(sweep: Path, rank: int, workspace: Workspace) -> JobPlan | Path:
     """Return the folder of the run that equals a row, or else the job that writes it. Raises QuorumError."""
     replay, root = RowReplay.of(sweep, rank, Path()), workspace.root
     inputs, documents = replay.settings, replay.book.documents
@@ -35,4 +35,4 @@ def row_plan(sweep: Path, rank: int, workspace: Workspace) -> Plan | Path:
             if is_inside(root, root / out) and replay.is_reproduced_by(Finished.read(root / out)):
                 return root / out
     source = f"./{sweep.relative_to(root)}" if sweep.is_relative_to(root) else str(sweep)
-    return Plan("replay", name, [["replay", source, "--row", str(rank), "--out", out]], [out], (replay.book,))
+    return JobPlan("replay", name, [["replay", source, "--row", str(rank), "--out", out]], [out], (replay.book,))

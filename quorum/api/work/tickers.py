@@ -8,7 +8,7 @@ from __future__ import annotations
 from pydantic import BaseModel, Field
 
 from quorum.api.work.drafts import FIRST_RULE, Word, free_name, span_options
-from quorum.api.work.jobs import Plan
+from quorum.api.work.jobs import JobPlan
 from quorum.api.work.workspace import ARCHIVES, Workspace, hosted_models
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
@@ -30,10 +30,10 @@ def ticker_models() -> list[str]:
     return [*VOTERS, *(f"{kind}:{id}" for kind, id in hosted_models())]
 
 
-def ticker_plan(request: TickerRequest, workspace: Workspace) -> Plan:
+def ticker_plan(request: TickerRequest, workspace: Workspace) -> JobPlan:
     """Return the job that writes a new book for a ticker, named after it. Raises QuorumError."""
     name = free_name(request.ticker, workspace, "{}.yaml", ARCHIVES + "/{}")
     voters = [word for each in request.models for word in ("--model", one_of(ticker_models(), each, "model"))]
     options = [*span_options(request.start, request.end), *(voters or ("--rule", FIRST_RULE))]
     command = ["new", f"{name}.yaml", "--ticker", request.ticker, *options]
-    return Plan("download", name, [command], [f"{ARCHIVES}/{name}", *workspace.book_files(name)])
+    return JobPlan("download", name, [command], [f"{ARCHIVES}/{name}", *workspace.book_files(name)])

@@ -58,7 +58,7 @@ PAGE_ROWS = 1_000
 log = getLogger("quorum.backfill")
 
 
-class RefusedError(VenueError):
+class ExchangeRefusedError(VenueError):
     """The exchange has refused a request, and another try would not help."""
 
 
@@ -74,7 +74,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
     return exchange
 
 
-class Venue:
+class ExchangeMarket:
     """One market of one exchange. Use it as an async context manager, because it keeps connections open."""
 
     def __init__(self, exchange: Any, symbol: str) -> None:  # noqa: ANN401 - see `connect`
@@ -251,7 +251,7 @@ class Venue:
         except ccxt.BaseError as error:
             tried, message = retrying.statistics["attempt_number"], printable(str(error).removeprefix(f"{self.name} "))
             times = f" after {tried} tries" if tried > 1 else ""
-            kind = VenueError if _may_pass(error) else RefusedError
+            kind = VenueError if _may_pass(error) else ExchangeRefusedError
             hint = "; check your network connection" if _is_unreached(error) else ""
             raise kind(f"{self.name}: {type(error).__name__}{times}: {message}{proxy_hint(error) or hint}") from None
 

@@ -8,11 +8,11 @@ from itertools import groupby
 from math import isclose
 from typing import Any
 
-from quorum.archive.backfill.exchange_history import RefusedError, Venue
+from quorum.archive.backfill.exchange_history import ExchangeMarket, ExchangeRefusedError
 from quorum.archive.backfill.progress import FOLDER, BackfillRequest
 from quorum.archive.importers.import_checks import SAME_PRICE
 from quorum.archive.reader.files import read_series
-from quorum.archive.reader.locate import Root, folder_files
+from quorum.archive.reader.locate import ArchiveRoot, folder_files
 from quorum.archive.yearly_files import SHARED
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import Store
@@ -24,7 +24,7 @@ SAME_VOLUME = 1 / 3
 """Relative difference up to which two volumes have one unit. Late trades change less, a contract's size more."""
 
 
-async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) -> str:
+async def check_overlap(venue: ExchangeMarket, store: Store, request: BackfillRequest) -> str:
     """Download the newest stored bars again, and raise ArchiveError if most of them now differ.
 
     That catches a change of units, prices or hours at the exchange; a mere revision changes few bars, or changes them
@@ -36,7 +36,7 @@ async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) ->
     span = max(min(stored), last - COMPARED_BARS * step), last + step, step
     try:
         candles = await venue.candles(request.timeframe, *(each // NS_PER_MS for each in span))
-    except RefusedError as error:  # see `Venue.first_candle`
+    except ExchangeRefusedError as error:  # see `ExchangeMarket.first_candle`
         return str(error)
     now, how = {candle[0] * NS_PER_MS: candle for candle in candles}, ""
     if now and {at % step for at in now}.isdisjoint(at % step for at in stored):
@@ -59,7 +59,7 @@ async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) ->
 def _newest(store: Store, request: BackfillRequest) -> dict[int, dict[str, Any]]:
     """Return the newest bars of this download, or else of an import, by their opening time."""
     others = {each.key for each in store.list(f"{FOLDER}/") if request.digest not in each.key}
-    stored = folder_files(Root.of_store(store), "bars")
+    stored = folder_files(ArchiveRoot.of_store(store), "bars")
     files = [file for file in stored if f"{FOLDER}/bars-{file.source}.json" not in others]
     files.sort(key=lambda file: (file.source == request.digest, file.source, file.name), reverse=True)
     found: dict[int, dict[str, Any]] = {}

@@ -45,7 +45,7 @@ class BackfillRequest(msgspec.Struct, frozen=True, kw_only=True):
         return source_digest(self.source)
 
 
-class State(msgspec.Struct, kw_only=True):
+class DownloadState(msgspec.Struct, kw_only=True):
     """The saved progress of a download. `whole` lists the completed time spans, as ISO 8601 in UTC."""
 
     source: str
@@ -65,7 +65,7 @@ class CompletedSpans:
         self._key = f"{FOLDER}/{request.kind}-{request.digest}.json"
         data = store.get(self._key)
         try:
-            state = msgspec.json.decode(data, type=State) if data else None
+            state = msgspec.json.decode(data, type=DownloadState) if data else None
             self.spans: list[Span] = merged([(parse_iso(lo), parse_iso(hi)) for lo, hi in state.whole]) if state else []
         except (msgspec.MsgspecError, ValueError) as error:
             where = f"{store.where}/{self._key}"
@@ -76,6 +76,6 @@ class CompletedSpans:
     def add(self, span: Span) -> None:
         """Record that all rows of a span are in the archive."""
         self.spans = merged([*self.spans, span])
-        about = {name: getattr(self._request, name) for name in State.__struct_fields__ if name != "whole"}
-        state = State(**about, whole=[(utc(lo), utc(hi)) for lo, hi in self.spans])
+        about = {name: getattr(self._request, name) for name in DownloadState.__struct_fields__ if name != "whole"}
+        state = DownloadState(**about, whole=[(utc(lo), utc(hi)) for lo, hi in self.spans])
         self._store.put(self._key, msgspec.json.format(msgspec.json.encode(state), indent=2) + b"\n")

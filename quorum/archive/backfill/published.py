@@ -22,11 +22,11 @@ from quorum.archive.backfill.progress import BackfillRequest, CompletedSpans, Sp
 from quorum.archive.instruments.catalog import changing_catalog
 from quorum.archive.layout import MONTH, SCHEMAS, folder_of, write
 from quorum.archive.reader.files import SourceFile, read_columns
-from quorum.archive.reader.locate import Root, folder_files
+from quorum.archive.reader.locate import ArchiveRoot, folder_files
 from quorum.connectors.sources import fred
 from quorum.connectors.sources.edgar import Edgar
-from quorum.connectors.sources.news import Subject, open_news
-from quorum.connectors.sources.service import Found, ns_on, time_at
+from quorum.connectors.sources.news import NewsSubject, open_news
+from quorum.connectors.sources.service import FetchedEvents, ns_on, time_at
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.connectors.store.ranges import merged, missing_ranges
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event, base_of
@@ -43,7 +43,7 @@ Progress = Callable[[int], None]
 
 
 @dataclass
-class Coverage:
+class SourceCoverage:
     """What the archive has from a source for the requested time, whether fetched now or earlier. Days are in UTC."""
 
     rows: int = 0
@@ -77,12 +77,12 @@ def _ranges(days: list[date]) -> str:
 
 def download_news(
     source: str,
-    subject: Subject,
+    subject: NewsSubject,
     into: Path | Store,
     instrument: str,
     span_ns: Span,
     progress: Progress = lambda _: None,
-) -> Coverage:
+) -> SourceCoverage:
     """Download news from `alpaca`, `finnhub` or `gdelt`, under the instrument's base, such as `NVDA`."""
     searched = subject.name if source == "gdelt" else subject.symbol + "/USD" * subject.is_coin
     request = _request("news", source, searched, base_of(instrument), span_ns)
@@ -96,19 +96,19 @@ def download_news(
     return coverage
 
 
-def download_filings(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> Coverage:
+def download_filings(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> SourceCoverage:
     """Download a company's filings from EDGAR as news. `symbol` is its ticker or CIK."""
     request, edgar = _request("news", "edgar", symbol, base_of(instrument), span_ns), Edgar()
     return _Download(into, request).run(partial(edgar.filings, edgar.company(symbol)), 365)
 
 
-def download_statements(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> Coverage:
+def download_statements(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> SourceCoverage:
     """Download a company's figures from EDGAR as series of an instrument. `symbol` is its ticker or CIK."""
     request, edgar = _request("series", "edgar", symbol, instrument, span_ns), Edgar()
     return _Download(into, request).run(partial(edgar.statements, edgar.company(symbol), instrument), 3_650)
 
 
-def download_vintages(series_id: str, into: Path | Store, span_ns: Span) -> Coverage:
+def download_vintages(series_id: str, into: Path | Store, span_ns: Span) -> SourceCoverage:
     """Download a series from FRED for all instruments. Its name is its id in lower case."""
     request = _request("series", "fred", series_id.upper(), MARKET, span_ns)
     return _Download(into, request).run(fred.Fred(request.symbol).fetch, fred.MAX_DAYS)
@@ -129,14 +129,14 @@ class _Download:
 
     def __init__(self, into: Path | Store, request: BackfillRequest) -> None:
         self._store: Store = FolderStore(into) if isinstance(into, Path) else into
-        self._request, self._root = request, Root.of_store(self._store)
+        self._request, self._root = request, ArchiveRoot.of_store(self._store)
 
     def run(
-        self, fetch: Callable[[int, int], Found[Event]], portion_days: int, progress: Progress = lambda _: None
-    ) -> Coverage:
+        self, fetch: Callable[[int, int], FetchedEvents[Event]], portion_days: int, progress: Progress = lambda _: None
+    ) -> SourceCoverage:
         """Fetch what is missing. Empty portions and capped days stay missing: another plan or day may give more."""
         request, step = self._request, portion_days * NS_PER_DAY
-        completed, coverage = CompletedSpans(self._store, request), Coverage()
+        completed, coverage = CompletedSpans(self._store, request), SourceCoverage()
         missing = missing_ranges([(request.since_ns, request.until_ns)], completed.spans)
         progress(request.until_ns - request.since_ns - sum(hi - lo for lo, hi in missing))
         settled_ns = int(time.time()) * NS_PER_S - SETTLED_NS

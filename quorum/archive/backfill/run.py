@@ -16,22 +16,22 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.backfill.exchange_history import Trade, Venue
+from quorum.archive.backfill.exchange_history import ExchangeMarket, Trade
 from quorum.archive.backfill.overlap import check_overlap
 from quorum.archive.backfill.progress import BackfillRequest, CompletedSpans, Span
 from quorum.archive.column_checks import Ints
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.raw_tables import with_positions
-from quorum.archive.importers.report import NAMED_BARS, Finding, Gaps, Report
+from quorum.archive.importers.report import NAMED_BARS, Gaps, ImportReport, RowFinding
 from quorum.archive.importers.row_statistics import gaps
 from quorum.archive.importers.row_validation import examine
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.instruments.catalog import changing_catalog
-from quorum.archive.instruments.definition import Definition, Facts
-from quorum.archive.instruments.evidence import Clues, Evidence
+from quorum.archive.instruments.definition import Facts, InstrumentDefinition
+from quorum.archive.instruments.evidence import Clues, ImportEvidence
 from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
 from quorum.archive.reader.files import SourceFile, read_columns
-from quorum.archive.reader.locate import Root, folder_files
+from quorum.archive.reader.locate import ArchiveRoot, folder_files
 from quorum.connectors.feeds.ccxt_exchange import Candle, together
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import missing_ranges
@@ -50,7 +50,7 @@ Progress = Callable[[int], None]
 
 
 @dataclass
-class Outcome:
+class BackfillResult:
     """Result of a backfill."""
 
     begins_ns: int
@@ -58,8 +58,8 @@ class Outcome:
     fetched: list[Span] = field(default_factory=list)
     rows: int = 0
     """Number of rows added to the archive."""
-    dropped: dict[str, Finding] = field(default_factory=dict)
-    widened: Finding | None = None
+    dropped: dict[str, RowFinding] = field(default_factory=dict)
+    widened: RowFinding | None = None
     files: int = 0
     gaps: Gaps | None = None
     """Gaps in the whole requested time, whether fetched now or earlier."""
@@ -68,8 +68,8 @@ class Outcome:
 
 
 async def backfill(
-    venue: Venue, store: Store, request: BackfillRequest, progress: Progress = lambda _: None
-) -> Outcome:
+    venue: ExchangeMarket, store: Store, request: BackfillRequest, progress: Progress = lambda _: None
+) -> BackfillResult:
     """Download the part of the requested bars, trades or funding rates that the archive does not have yet.
 
     Raises VenueError, ArchiveError or StoreError; what was completed by then is kept, and a later call resumes.
@@ -80,8 +80,8 @@ async def backfill(
         if until_ns <= request.since_ns:
             raise VenueError(f"{venue.name}: no candle of the requested time is final yet; try again later")
         request = replace(request, until_ns=until_ns)
-    completed, outcome = CompletedSpans(store, request), Outcome(request.since_ns)
-    job = _Job(venue, store, Root.of_store(store), request, completed, outcome, progress)
+    completed, outcome = CompletedSpans(store, request), BackfillResult(request.since_ns)
+    job = _Job(venue, store, ArchiveRoot.of_store(store), request, completed, outcome, progress)
     if missing := missing_ranges([(request.since_ns, request.until_ns)], completed.spans):
         begins_ns = min(await _first_available_ns(venue, request), request.until_ns)
         if missing[0][0] == request.since_ns:
@@ -97,12 +97,14 @@ async def backfill(
     return outcome
 
 
-def define_market(store: Store, request: BackfillRequest, told: Facts, evidence: Evidence) -> dict[str, Definition]:
+def define_market(
+    store: Store, request: BackfillRequest, told: Facts, evidence: ImportEvidence
+) -> dict[str, InstrumentDefinition]:
     """Add a downloaded instrument to the archive's catalog, and return the updated definitions by id.
 
     `told` is what the exchange says about it; the rest is inferred from the first downloaded file. Raises QuorumError.
     """
-    kind, root = request.kind, Root.of_store(store)
+    kind, root = request.kind, ArchiveRoot.of_store(store)
     starts = (lo for span in CompletedSpans(store, request).spans for lo, _ in portions(span, kind))
     if (first := next((file for at in starts for file in _files(root, request, at)), None)) is None:
         return {}
@@ -122,7 +124,7 @@ def portions(span: Span, kind: str) -> list[Span]:
     return list(pairwise([lo, *borders, hi])) if lo < hi else []
 
 
-async def _first_available_ns(venue: Venue, request: BackfillRequest) -> int:
+async def _first_available_ns(venue: ExchangeMarket, request: BackfillRequest) -> int:
     """Return where the exchange's own data begins. Earlier years are neither requested nor recorded as complete."""
     if request.kind == "funding":
         return 0
@@ -153,12 +155,12 @@ def _funding_numbers(times: Ints) -> Ints:
 class _Job:
     """One backfill. Several calls of `run` share its portions."""
 
-    venue: Venue
+    venue: ExchangeMarket
     store: Store
-    root: Root
+    root: ArchiveRoot
     request: BackfillRequest
     completed: CompletedSpans
-    outcome: Outcome
+    outcome: BackfillResult
     progress: Progress
 
     async def run(self, work: Iterator[Span]) -> None:
@@ -249,9 +251,9 @@ class _Job:
         columns.insert(place, [request.instrument] * len(columns[0]))
         fetched = pa.table(columns, schema=schema.set(place, pa.field("key", pa.string())))
         table = pa.concat_tables([*(read_columns(file, schema.names) for file in files), fetched])
-        report = Report(source=request.source, kind=request.kind)
-        settings = Settings(kind="bars" if request.kind == "bars" else "ticks", is_own_file=False)
-        rows = examine(Batch(settings, report, with_positions(table)))
+        report = ImportReport(source=request.source, kind=request.kind)
+        settings = ImportSettings(kind="bars" if request.kind == "bars" else "ticks", is_own_file=False)
+        rows = examine(ImportBatch(settings, report, with_positions(table)))
         if rows.num_rows:
             keys = write(self.store, request.kind, rows, request.source)
             for outdated in sorted({file.name for file in files}.difference(keys)):
@@ -266,15 +268,15 @@ class _Job:
             outcome.widened = _joined(outcome.widened, report.widened)
 
 
-def _joined(known: Finding | None, new: Finding) -> Finding:
+def _joined(known: RowFinding | None, new: RowFinding) -> RowFinding:
     """Return the sum of a portion's finding and that of the earlier portions, which may name enough rows already."""
     if known is None:
         return new
     example = f"{known.example}; {new.example}" if known.rows < NAMED_BARS else known.example
-    return Finding(known.rows + new.rows, example)
+    return RowFinding(known.rows + new.rows, example)
 
 
-def _files(root: Root, request: BackfillRequest, at_ns: int) -> list[SourceFile]:
+def _files(root: ArchiveRoot, request: BackfillRequest, at_ns: int) -> list[SourceFile]:
     """Return a source's files of a month, or for trades of an hour."""
     kind, digest = request.kind, request.digest
     folder = f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}"

@@ -12,8 +12,8 @@ from quorum.archive.backfill.progress import BackfillRequest, Span
 from quorum.archive.backfill.stocks import fetch_stock, write_stock
 from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import Settings
-from quorum.archive.instruments.evidence import Evidence
+from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.instruments.names import listing
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
@@ -64,7 +64,7 @@ class Ticker(NamedTuple):
         return None if base in (self.base, self.quote) else self._replace(base=base)
 
 
-class Prices(NamedTuple):
+class DownloadedPrices(NamedTuple):
     """The result of downloading a ticker's prices: its instrument id, its name and any warnings."""
 
     instrument: str
@@ -95,7 +95,7 @@ def _is_foreign(symbol: str) -> bool:
     return "." in symbol and bool(listing(symbol)[1])
 
 
-def download_prices(ticker: Ticker, span: Span, into: Path) -> Prices:
+def download_prices(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
     """Write the daily bars of a span, in ns, and a stock's corporate actions to an archive.
 
     Raises ArchiveError or VenueError if the source does not know the ticker, or cannot be reached.
@@ -103,21 +103,21 @@ def download_prices(ticker: Ticker, span: Span, into: Path) -> Prices:
     return asyncio.run(_of_coin(ticker, span, into)) if ticker.is_coin else _of_stock(ticker, span, into)
 
 
-def _of_stock(ticker: Ticker, span: Span, into: Path) -> Prices:
+def _of_stock(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
     stock = fetch_stock(ticker.venue, ticker.base, *(datetime.fromtimestamp(at / NS_PER_S, UTC) for at in span))
     instrument = f"{ticker.base}/{stock.currency}@{ticker.venue}"
     facts = {"kind": "stock"} | ({"exchange": "US"} if ticker.is_us_stock else {})
-    settings = Settings(
+    settings = ImportSettings(
         kind="auto", instrument=instrument, define=facts, interval_ns=NS_PER_DAY, max_lost_pct=100, is_own_file=False
     )
     reports = list(import_files(write_stock(stock, into, instrument), into, settings))
     warnings = [text for each in reports for text in findings_in_words(each.kind, each.dropped, each.widened)]
     warnings += (f"the {action} of {day} is left out" for day, action, value in stock.actions if value is None)
-    return Prices(instrument, stock.name, warnings)
+    return DownloadedPrices(instrument, stock.name, warnings)
 
 
-async def _of_coin(ticker: Ticker, span: Span, into: Path) -> Prices:
-    from quorum.archive.backfill.exchange_history import Venue, connect  # noqa: PLC0415 - a stock needs no ccxt
+async def _of_coin(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
+    from quorum.archive.backfill.exchange_history import ExchangeMarket, connect  # noqa: PLC0415 - a stock needs no ccxt
     from quorum.archive.backfill.run import backfill, define_market  # noqa: PLC0415
 
     symbol, store = f"{ticker.base}/{ticker.quote}", open_store(str(into))
@@ -131,11 +131,11 @@ async def _of_coin(ticker: Ticker, span: Span, into: Path) -> Prices:
         since_ns=span[0],
         until_ns=span[1],
     )
-    async with Venue(connect(ticker.venue), symbol) as venue:
+    async with ExchangeMarket(connect(ticker.venue), symbol) as venue:
         outcome = await backfill(venue, store, request)
-        if not define_market(store, request, venue.facts(), Evidence({})):
+        if not define_market(store, request, venue.facts(), ImportEvidence({})):
             raise ArchiveError(f"{ticker.venue} has no prices of {symbol} in this period; choose a later one")
     warnings = findings_in_words("bars", outcome.dropped, outcome.widened)
     if outcome.gaps and outcome.gaps.holes:
         warnings.append(f"some days are missing; `quorum data check {into}` lists them")
-    return Prices(request.instrument, COIN_NAMES.get(ticker.base, ""), warnings)
+    return DownloadedPrices(request.instrument, COIN_NAMES.get(ticker.base, ""), warnings)

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Mask
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.numbers import is_blank
@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_DAY
 _FILLS = "which also stands for the open, high and low, so orders fill at the next close and stops see only closes"
 
 
-def bar_prices(columns: Picked, written: Picked, batch: Batch) -> Picked:
+def bar_prices(columns: Picked, written: Picked, batch: ImportBatch) -> Picked:
     """Return the open, high, low and close of imported bars. `written` has the columns as the file wrote them.
 
     If the file lacks plain prices, use adjusted prices, midpoints, bids or asks, or else the close for all four.
@@ -39,7 +39,7 @@ def bar_prices(columns: Picked, written: Picked, batch: Batch) -> Picked:
     return found
 
 
-def _completed(prices: Picked, cells: list[pa.ChunkedArray], columns: Picked, batch: Batch) -> Picked:
+def _completed(prices: Picked, cells: list[pa.ChunkedArray], columns: Picked, batch: ImportBatch) -> Picked:
     """Fill in the close where the `cells` of open, high and low are all blank or 0, as in an index's early years."""
     is_bare: Mask = np.asarray(prices["close"]) > 0
     for price, written in zip(OHLC, cells, strict=False):

@@ -9,9 +9,9 @@ import numpy as np
 import pyarrow as pa
 
 from quorum.archive.column_checks import Mask
-from quorum.archive.importers.batch import Batch, set_column
+from quorum.archive.importers.batch import ImportBatch, set_column
 from quorum.archive.importers.column_names import OHLC
-from quorum.archive.importers.report import Finding
+from quorum.archive.importers.report import RowFinding
 from quorum.connectors.external_data import printable
 from quorum.schemas.events.market import widened_range
 
@@ -26,7 +26,7 @@ FAR = "lies impossibly far outside low to high"
 MIXED_UP = "lies outside low to high in most bars, so the columns may be mixed up, or only some of them adjusted"
 
 
-def widen_ranges(batch: Batch) -> None:
+def widen_ranges(batch: ImportBatch) -> None:
     """Make each bar's range include its open and close, or else drop the bar, and name such bars in the report.
 
     All prices must be valid, and no high below its low.
@@ -52,7 +52,7 @@ def widen_ranges(batch: Batch) -> None:
 
     widened = np.flatnonzero((is_above | is_below) & ((new_high != high) | (new_low != low)))
     if len(widened):
-        batch.report.widened = Finding(len(widened), "; ".join(map(printable, batch.examples(widened, describe))))
+        batch.report.widened = RowFinding(len(widened), "; ".join(map(printable, batch.examples(widened, describe))))
 
     # What is still outside its range cannot be real.
     is_outside = (np.maximum(first, last) > new_high) | (np.minimum(first, last) < new_low)

@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.importers.column_types import is_text, strings
 from quorum.archive.importers.raw_tables import NO_ROWS, ROW
-from quorum.archive.importers.report import NAMED_BARS, Report
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.report import NAMED_BARS, ImportReport
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.importers.vendors import UNKNOWN, Vendor
 from quorum.archive.instruments.definition import Facts
 from quorum.archive.instruments.evidence import Clues
@@ -32,11 +32,11 @@ MAX_FOUND_SKEW_MS = 60_000
 
 
 @dataclass
-class Batch:
+class ImportBatch:
     """The rows of one type, such as bars or trades, from one imported file, with the import's settings and findings."""
 
-    settings: Settings
-    report: Report
+    settings: ImportSettings
+    report: ImportReport
     table: pa.Table = field(default_factory=lambda: NO_ROWS)
     """The archive's columns and `#row`, with nulls for unreadable values."""
     received: bool = False
@@ -55,7 +55,7 @@ class Batch:
     clues: dict[str, Clues] = field(default_factory=dict)
     """All that the source tells about each instrument."""
     used: set[str] = field(default_factory=set)
-    """Fields of `Settings` that the reader had a use for; see `check_used`."""
+    """Fields of `ImportSettings` that the reader had a use for; see `check_used`."""
 
     @property
     def kind(self) -> str:
@@ -131,7 +131,7 @@ def set_column(table: pa.Table, name: str, column: object) -> pa.Table:
     return table.set_column(place, name, column) if place >= 0 else table.append_column(name, column)
 
 
-def latencies_ns(batch: Batch) -> np.ndarray:
+def latencies_ns(batch: ImportBatch) -> np.ndarray:
     """Return observed_at - occurred_at of the rows that have both. It may be negative."""
     if not (batch.received and batch.timed):
         return np.empty(0, np.int64)
@@ -162,7 +162,7 @@ def clock_skew_ms(latencies: list[np.ndarray]) -> int:
     return skew_ms
 
 
-def shifted(batch: Batch, skew_ms: int) -> Batch:
+def shifted(batch: ImportBatch, skew_ms: int) -> ImportBatch:
     """Return the batch with its receive times corrected by `skew_ms`, and note it in the report.
 
     If the source has no event times, events occurred when they were received, so both times move.

@@ -15,11 +15,11 @@ import msgspec
 import pyarrow as pa
 from msgspec import field
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.market import market_batch
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import Report
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.report import ImportReport
+from quorum.archive.importers.settings import ImportSettings
 from quorum.connectors.files.size_limits import lines
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_MS
@@ -66,7 +66,7 @@ def is_recording(data: bytes) -> bool:
     return re.match(rb"\d+ \{", data) is not None
 
 
-def read_binance(data: bytes, settings: Settings, report: Report) -> Iterator[Batch]:
+def read_binance(data: bytes, settings: ImportSettings, report: ImportReport) -> Iterator[ImportBatch]:
     """Yield the trades and the quotes in a recording. Raises ArchiveError."""
     rows = _rows(data, report)
     if not any(rows.values()):
@@ -80,12 +80,12 @@ def read_binance(data: bytes, settings: Settings, report: Report) -> Iterator[Ba
                 if None not in values:
                     picked[name] = pa.array(values, pa.timestamp("ms", "UTC") if name == "ts" else None)
             report.kind, report.format = kind, "recording of Binance's streams"
-            batch = Batch(settings, report)
+            batch = ImportBatch(settings, report)
             yield market_batch({name: pa.chunked_array([picked[name]]) for name in picked}, batch)
             report = report.sibling(report.source)
 
 
-def _rows(data: bytes, report: Report) -> Rows:
+def _rows(data: bytes, report: ImportReport) -> Rows:
     rows: Rows = {kind: [] for kind, _ in _STREAMS.values()}
     others: Counter[str] = Counter()
     with io.BytesIO(data) as file:

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.file_names import FREQTRADE_CONTRACT, tradingview_name
 from quorum.archive.instruments.definition import NONE, Facts, assumed, read, strongest, value_of
@@ -26,7 +26,7 @@ _BINANCE_NAME = re.compile(r"[A-Z0-9_]+-(\d+(?:[smhdw]|mo)|trades|aggTrades|book
 _BINANCE_FOLDERS = re.compile(r"/(spot|futures/[uc]m)/(daily|monthly)/")
 
 
-def of_file(path: Path, table: pa.Table, batch: Batch) -> Facts:
+def of_file(path: Path, table: pa.Table, batch: ImportBatch) -> Facts:
     """Infer facts about a file's instruments, such as their exchange, from its name, folders and vendor."""
     vendor = batch.vendor
     facts = read(f"as in the files of {vendor.name}", exchange=vendor.exchange, volume=vendor.volume)
@@ -47,7 +47,7 @@ def of_file(path: Path, table: pa.Table, batch: Batch) -> Facts:
     return facts
 
 
-def of_rows(picked: Picked, keys: pa.DictionaryArray, own_symbol: str, batch: Batch) -> dict[str, Clues]:
+def of_rows(picked: Picked, keys: pa.DictionaryArray, own_symbol: str, batch: ImportBatch) -> dict[str, Clues]:
     """Infer facts such as the currency from each instrument's first row.
 
     Raises ArchiveError if they contradict its id.
@@ -91,14 +91,14 @@ def _check_currency(key: str, symbol: str, facts: Facts) -> None:
         )
 
 
-def known_kind(key: str, batch: Batch) -> str:
+def known_kind(key: str, batch: ImportBatch) -> str:
     """Return an instrument's kind, such as `stock` or `future`, or "" if it is unknown or only assumed."""
     told = batch.clues[key].facts if key in batch.clues else {}
     kind = of_instrument(key, told | stated_facts(batch.settings.define)).get("kind")
     return kind.value if kind and kind.origin != "assumed" else ""
 
 
-def shared_calendar(batch: Batch) -> str:
+def shared_calendar(batch: ImportBatch) -> str:
     """Return the calendar of the stock exchange at which all of a batch's instruments are known to be listed, or ""."""
     stated, found = stated_facts(batch.settings.define), set()
     for key, clues in batch.clues.items():

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, affixed_prices, fields_among, plain
 from quorum.archive.importers.column_types import floats, has_dates, mostly, strings, times
 from quorum.archive.importers.dates import TIME_OF_DAY, as_iso
@@ -56,7 +56,7 @@ Picked = dict[str, pa.ChunkedArray]
 """Columns of a source under the names of `SYNONYMS`, and `ROW`. Their values are still those of the source."""
 
 
-def pick(table: pa.Table, batch: Batch) -> Picked:
+def pick(table: pa.Table, batch: ImportBatch) -> Picked:
     """Work out what a table holds, such as bars or trades, and return its columns under the archive's names.
 
     That type is stored as the batch's kind. Raises ArchiveError if a required column is missing.
@@ -118,7 +118,7 @@ def _with_dates_renamed(table: pa.Table, mapping: dict[str, str]) -> pa.Table:
     return table
 
 
-def _refuse_order_book_changes(table: pa.Table, named: dict[str, str], batch: Batch) -> None:
+def _refuse_order_book_changes(table: pa.Table, named: dict[str, str], batch: ImportBatch) -> None:
     """Raise ArchiveError if what looks like trades are changes of an order book. `--map` overrules a mere suspicion."""
     if batch.kind != "trades":
         return
@@ -159,7 +159,7 @@ def _is_complete(kind: str, named: dict[str, str]) -> bool:
     return any(all(prefix + field in named for field in REQUIRED[kind]) for prefix in ("", *others))
 
 
-def _in_rows(table: pa.Table, bars: dict[str, str], told: dict[str, str], batch: Batch) -> pa.Table:
+def _in_rows(table: pa.Table, bars: dict[str, str], told: dict[str, str], batch: ImportBatch) -> pa.Table:
     """Return a table that has columns for each symbol with rows for each instead, and prices under plain names."""
     wanted = batch.settings.kind
     is_market = table.num_columns > MANY_COLUMNS  # among so many tickers, some are bound to be O, H, L and C
@@ -187,7 +187,7 @@ def _has_close(bars: dict[str, str]) -> bool:
     return "close" in bars or "adjusted_close" in bars
 
 
-def _are_closes(table: pa.Table, found: dict[str, dict[str, str]], batch: Batch) -> bool:
+def _are_closes(table: pa.Table, found: dict[str, dict[str, str]], batch: ImportBatch) -> bool:
     """Return whether the rows are bars with only a close. A `price` may also be that of a trade or a dividend."""
     bars = dict(found.get("bars", {}))
     others = {kind for kind, named in found.items() if _is_complete(kind, named)}
@@ -204,15 +204,15 @@ def _are_closes(table: pa.Table, found: dict[str, dict[str, str]], batch: Batch)
     return "price" not in found["trades"] or step_ns >= (NS_PER_DAY if others else NS_PER_MIN)
 
 
-def _even_step(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Batch) -> int:
+def _even_step(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: ImportBatch) -> int:
     """Return the time between most rows in ns, or 0 if they are not evenly spaced. Months differ by a tenth."""
-    silent = Batch(batch.settings, batch.report.sibling(""), vendor=batch.vendor)
+    silent = ImportBatch(batch.settings, batch.report.sibling(""), vendor=batch.vendor)
     steps = np.diff(np.unique(times(as_iso(column, clock, silent), "").drop_null().to_numpy()))
     usual = int(np.quantile(steps, 0.5, method="lower")) if len(steps) else 0
     return usual if usual and np.mean(np.abs(steps - usual) <= usual / 10) >= 1 / 2 else 0
 
 
-def _find_times(table: pa.Table, named: dict[str, str], batch: Batch) -> None:
+def _find_times(table: pa.Table, named: dict[str, str], batch: ImportBatch) -> None:
     """Complete `named` with the column of the time, or with those of the date and the time of day."""
     told, closed_at = batch.settings.mapping, named.pop("closed_at", "")
     clocks = (name for name in table.column_names if plain(name) in CLOCKS and mostly(table[name], TIME_OF_DAY))

@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.action_rules import action_id, is_clear, shows_split
 from quorum.archive.column_checks import Floats, Mask
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.clues import known_kind, shared_calendar
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import is_text, strings, times
@@ -122,12 +122,12 @@ def events_of(told: Iterable[Told], source: str) -> list[CorporateActionTaken]:
     return list(events.values())
 
 
-def _table(told: Iterable[Told], batch: Batch) -> pa.Table:
+def _table(told: Iterable[Told], batch: ImportBatch) -> pa.Table:
     events = events_of(told, batch.report.source_sha256)
     return pa.table({name: [getattr(each, name) for each in events] for name in _STORED.names}, _STORED)
 
 
-def filled(batch: Batch, told: Iterable[Told]) -> Batch:
+def filled(batch: ImportBatch, told: Iterable[Told]) -> ImportBatch:
     """Put a list of corporate actions into an import batch as its rows. Raises ArchiveError."""
     table = _table((each for each in told if each.at > EARLIEST_NS), batch)  # no prices can be stored before either
     batch.report.kind, batch.report.rows_read = "actions", len(table) + batch.report.rows_dropped
@@ -135,7 +135,7 @@ def filled(batch: Batch, told: Iterable[Told]) -> Batch:
     return batch
 
 
-def actions_of(batch: Batch) -> pa.Table:
+def actions_of(batch: ImportBatch) -> pa.Table:
     """Return the corporate actions of a validated import batch, and count them in its report."""
     table, is_adjusted = batch.table, batch.report.prices == "adjusted"
     if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
@@ -158,12 +158,12 @@ def actions_of(batch: Batch) -> pa.Table:
     return table.select(_STORED.names)
 
 
-def note_actions_known(key: str, batch: Batch) -> None:
+def note_actions_known(key: str, batch: ImportBatch) -> None:
     """Note that a source accounts for all dividends and splits of an instrument, so that a replay asks for none."""
     batch.report.unmodeled.setdefault(key, {}).update({"dividends": [], "jumps": []})
 
 
-def has_no_actions(key: str, batch: Batch) -> bool:
+def has_no_actions(key: str, batch: ImportBatch) -> bool:
     """Return whether an instrument is known to be a future, an index or a metal, which neither pay nor split."""
     kind = known_kind(key, batch)
     return kind in ("future", "index") or (kind == "forex" and pair_of(key)[0] in METALS)
@@ -178,7 +178,7 @@ def starts_of(days: pa.ChunkedArray, zone: str) -> list[int]:
     return list(pc.max_element_wise(times(dates, ""), times(dates, zone or "UTC")).to_pylist())
 
 
-def listed_actions(picked: Picked, batch: Batch) -> Iterator[Told]:
+def listed_actions(picked: Picked, batch: ImportBatch) -> Iterator[Told]:
     """Yield the actions of a table that has a column `action`, or one for each kind. Raises ArchiveError."""
     picked = of_symbol(picked, batch)
     days = as_iso(picked["ts"], None, batch)
@@ -221,7 +221,7 @@ def _told(key: str, at: int, action: str, text: str) -> Told:
 # Columns beside bars
 
 
-def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
+def note_adjustment(columns: Picked, batch: ImportBatch, *, is_own: bool) -> None:
     """Note in the import report whether the file's daily closes are adjusted for corporate actions."""
     is_known = not is_own or batch.vendor.name == "Yahoo"  # yfinance drops `Adj Close` when it adjusts
     if (is_own and "adjusted_close" in columns) or (
@@ -248,7 +248,7 @@ def _are_computed(columns: Picked) -> bool:
         return bool(np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3)  # some are 32-bit floats
 
 
-def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
+def _beside(key: str, bars: pa.Table, batch: ImportBatch) -> Iterator[Told]:
     """Yield the actions that one instrument's bars show, except those that their prices include."""
     at, close, noted = bars["observed_at"].to_numpy(), bars["close"].to_numpy(), batch.report.unmodeled
     read = {name: bars[name].to_numpy() for name in bars.column_names if name in ACTIONS}
@@ -297,7 +297,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     yield from (Told(key, starts.item(i), "dividend", paid.item(i)) for i in np.flatnonzero(paid > 0))
 
 
-def _of_previous_closes(batch: Batch) -> list[Told]:
+def _of_previous_closes(batch: ImportBatch) -> list[Told]:
     """Return the actions that the `pre_close` of Chinese stocks shows."""
     if shared_calendar(batch) != CHINA:
         return []
@@ -310,7 +310,7 @@ def _of_previous_closes(batch: Batch) -> list[Told]:
     return told
 
 
-def _ex_rights(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
+def _ex_rights(key: str, bars: pa.Table, batch: ImportBatch) -> Iterator[Told]:
     """Yield what explains each `pre_close` that is below the close before it.
 
     After days without a bar it may be the close of a row that the file lacks, so such a day is only noted.

@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_types import ISO, SAMPLE, integers, is_text, mostly, parsed, sample, strings, times
 from quorum.archive.importers.settings import MissingOptionError
 from quorum.connectors.external_data import printable
@@ -35,7 +35,7 @@ SPREADSHEET_DAY = r"^[2-5]\d{4}$"
 CLOCK_CODES = re.compile("%[HIRTcrXs]")
 
 
-def as_iso(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Batch) -> pa.ChunkedArray:
+def as_iso(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: ImportBatch) -> pa.ChunkedArray:
     """Rewrite a column of dates or times so that `column_types.times` can parse it.
 
     Raises ArchiveError. `clock` is a separate column with the time of day, if the file has one.
@@ -71,7 +71,7 @@ def _clock(text: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.utf8_rpad(pc.utf8_lpad(text, longest + longest % 2, "0"), 6, "0")
 
 
-def _rewritten(parts: pa.StructArray, example: str, batch: Batch) -> pa.ChunkedArray:
+def _rewritten(parts: pa.StructArray, example: str, batch: ImportBatch) -> pa.ChunkedArray:
     a, b, c, clock, half, zone = parts.flatten()
     text = dates_from_parts((a, b, c), example, batch).cast(pa.string())
     if pc.any(pc.not_equal(clock, "")).as_py():
@@ -99,7 +99,7 @@ def _offset(zone: str) -> str:
     return f"{found[1]}:{found[2] or '00'}" if found else ""
 
 
-def dates_from_parts(parts: tuple[pa.Array, ...], example: str, batch: Batch) -> pa.Array:
+def dates_from_parts(parts: tuple[pa.Array, ...], example: str, batch: ImportBatch) -> pa.Array:
     """Build dates from three columns that hold day, month and year in an unknown order, which is inferred.
 
     Raises MissingOptionError, which quotes `example`, if no order fits all rows or the order stays ambiguous.

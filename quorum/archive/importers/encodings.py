@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import islice
 
 from quorum.archive.importers.column_names import KNOWN, plain
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.connectors.external_data import SEPARATORS, printable
 from quorum.schemas.errors import ArchiveError
 
@@ -24,7 +24,7 @@ _UNREADABLE = "\N{REPLACEMENT CHARACTER}"
 HEADER_BYTES, SAMPLE_CELLS = 2_000, 200
 
 
-def as_utf8(data: bytes, stated: str, report: Report) -> tuple[bytes, str]:
+def as_utf8(data: bytes, stated: str, report: ImportReport) -> tuple[bytes, str]:
     """Convert a file's content to UTF-8.
 
     Return it with its original encoding, which is "" if UTF-8 was detected. `stated` is the encoding that the user
@@ -66,7 +66,7 @@ def _is_damaged_utf8(data: bytes) -> bool:
     return valid - len(data.decode("ascii", "ignore")) >= 3 * (len(data) - valid)
 
 
-def _shown_by_words(data: bytes, report: Report) -> str:
+def _shown_by_words(data: bytes, report: ImportReport) -> str:
     """Return the encoding in which the cells outside ASCII read most like a language. Raises ArchiveError."""
     cells = (found[0] for found in re.finditer(rb'[^,;\t\r\n"]+', data) if not found[0].isascii())
     words = b"\n".join(dict.fromkeys(islice(cells, SAMPLE_CELLS)))

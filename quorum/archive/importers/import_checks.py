@@ -5,10 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.previous_imports import PreviousImports
-from quorum.archive.importers.report import CONFLICT, Report
-from quorum.archive.importers.settings import Settings, check_used
+from quorum.archive.importers.report import CONFLICT, ImportReport
+from quorum.archive.importers.settings import ImportSettings, check_used
 from quorum.archive.layout import TEXT_KINDS
 from quorum.connectors.external_data import printable, utc
 from quorum.schemas.base import NS_PER_DAY
@@ -30,16 +30,16 @@ _COMPARED = ["key", "occurred_at", "close"]
 class Vetting:
     """Checks each file of an import before anything is written. Its methods raise ArchiveError to refuse the import."""
 
-    def __init__(self, settings: Settings, previous: PreviousImports) -> None:
+    def __init__(self, settings: ImportSettings, previous: PreviousImports) -> None:
         """Start without sources."""
         self._settings, self._previous = settings, previous
         self._used: set[str] | None = None
-        self._named: dict[str, Report] = {}
+        self._named: dict[str, ImportReport] = {}
         """The first source of each instrument that names its symbol."""
         self._keys: set[str] = set()
-        self._bars: list[tuple[Report, set[str], pa.Table]] = []
+        self._bars: list[tuple[ImportReport, set[str], pa.Table]] = []
 
-    def add(self, batch: Batch) -> None:
+    def add(self, batch: ImportBatch) -> None:
         """Check one file's validated rows.
 
         Raises ArchiveError if too many were dropped, or they conflict with an earlier file's.
@@ -79,7 +79,7 @@ class Vetting:
                     for table in self._previous.tables(earlier, _COMPARED):
                         _check_same(report, own, f"the archive's {earlier.source}", table)
 
-    def _check_losses(self, report: Report) -> None:
+    def _check_losses(self, report: ImportReport) -> None:
         losses, wanted = report.losses, report.rows_read + report.copies - report.rows_outside
         lost = sum(each.rows for each in losses.values())
         if 100 * lost > self._settings.max_lost_pct * wanted:
@@ -96,7 +96,7 @@ class Vetting:
             )
 
 
-def _check_currency(report: Report) -> None:
+def _check_currency(report: ImportReport) -> None:
     """Raise ArchiveError if the file's own symbol shows another currency than the name under which it is stored."""
     own, stored = currency_of(report.symbol), currency_of(report.keys[0])
     if report.kind not in TEXT_KINDS and own and stored and not is_same_money(own, stored):
@@ -106,14 +106,14 @@ def _check_currency(report: Report) -> None:
         )
 
 
-def _are_comparable(one: Report, other: Report) -> bool:
+def _are_comparable(one: ImportReport, other: ImportReport) -> bool:
     """Return whether two sources have closes of the same times. A session does not end at midnight UTC."""
     if (one.interval_ns < NS_PER_DAY) != (other.interval_ns < NS_PER_DAY) and not is_coin(one.keys[0]):
         return False
     return one.first <= other.last and other.first <= one.last
 
 
-def _check_same(report: Report, own: pa.Table, source: str, other: pa.Table) -> None:
+def _check_same(report: ImportReport, own: pa.Table, source: str, other: pa.Table) -> None:
     """Raise ArchiveError if the bars that close at the same time show two different instruments."""
     both = own.join(other.cast(own.schema), _COMPARED[:2], join_type="inner", right_suffix="2", use_threads=False)
     differing = both.filter(~np.isclose(both["close"].to_numpy(), both["close2"].to_numpy(), rtol=SAME_PRICE, atol=0))
@@ -122,7 +122,7 @@ def _check_same(report: Report, own: pa.Table, source: str, other: pa.Table) -> 
         raise _mixed(report, key, f"closes at {here:g} at {utc(at)}, but {source} at {there:g}")
 
 
-def _mixed(report: Report, key: str, how: str, otherwise: str = "") -> ArchiveError:
+def _mixed(report: ImportReport, key: str, how: str, otherwise: str = "") -> ArchiveError:
     remedy = "--instrument '{file}/USD@venue' names each after its file"
     if report.kind in TEXT_KINDS:
         remedy = "leave out --key"

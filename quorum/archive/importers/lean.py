@@ -20,7 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.column_types import floats, mostly, times
@@ -77,7 +77,7 @@ def is_lean(path: Path, table: pa.Table) -> bool:
     return is_long or _OF_DAY.fullmatch(path.name) is not None
 
 
-def pick_lean(path: Path, member: str, table: pa.Table, batch: Batch) -> Picked:
+def pick_lean(path: Path, member: str, table: pa.Table, batch: ImportBatch) -> Picked:
     """Return the columns of a LEAN data file under the archive's names.
 
     `member` is its name inside the zip at `path`. Also sets the batch's type of data, time zone and price scale. Raises
@@ -134,7 +134,7 @@ def _times(day: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.add(pa.scalar(midnight, pa.timestamp("ns")), since_ns.cast(pa.duration("ns")))
 
 
-def _last_quotes(picked: Picked, batch: Batch) -> Picked:
+def _last_quotes(picked: Picked, batch: ImportBatch) -> Picked:
     """Return the quote at the end of each bar. Bars of quotes would contradict those of the market's trades."""
     batch.note("only the last quote of each bar is kept, because archives store quotes, not bars of quotes")
     at = picked["ts"]
@@ -146,7 +146,7 @@ def _last_quotes(picked: Picked, batch: Batch) -> Picked:
     return kept | ends | {side: picked[f"{side}_close"] for side in ("bid", "ask")}
 
 
-def _unflagged(picked: Picked, batch: Batch) -> Picked:
+def _unflagged(picked: Picked, batch: ImportBatch) -> Picked:
     """Drop ticks that the source flags as suspicious: they are far from the market, and may have been canceled."""
     if "suspicious" not in picked:
         return picked
@@ -166,7 +166,7 @@ def is_lean_actions(path: Path) -> bool:
     return path.suffix == ".csv" and path.resolve().parent.name in ("factor_files", "map_files")
 
 
-def lean_actions(path: Path, batch: Batch) -> Iterator[Told]:
+def lean_actions(path: Path, batch: ImportBatch) -> Iterator[Told]:
     """Yield the dividends and splits of a factor file, or the delisting in a map file. Raises ArchiveError."""
     *_, market, folder, _ = path.resolve().parts
     batch.report.format, rows = f"LEAN {folder[:-1].replace('_', ' ')}", _lines(path)
@@ -210,7 +210,7 @@ def _holders(folder: Path) -> dict[str, list[tuple[str, str, str]]]:
     return found
 
 
-def _companies(folder: Path, ticker: str, days: pa.Array, batch: Batch) -> pa.ChunkedArray:
+def _companies(folder: Path, ticker: str, days: pa.Array, batch: ImportBatch) -> pa.ChunkedArray:
     """Return the company of each row, by the name of its map file. One that has none must not pass for another."""
     names = pa.repeat(f"{ticker}.0" if (folder / f"{ticker.lower()}.csv").is_file() else ticker, len(days))
     for company, first, last in _holders(folder).get(ticker, ()):

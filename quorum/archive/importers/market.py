@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.bar_prices import bar_prices
-from quorum.archive.importers.batch import WRITTEN_SYMBOL, Batch
+from quorum.archive.importers.batch import WRITTEN_SYMBOL, ImportBatch
 from quorum.archive.importers.clues import of_rows
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_names import OHLC
@@ -21,7 +21,7 @@ from quorum.archive.importers.numbers import is_blank, numbers
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import BLANK, Adjustment
 from quorum.archive.importers.symbols import instruments, of_symbol
-from quorum.archive.importers.timestamps import Subject, bar_times, event_times, with_times
+from quorum.archive.importers.timestamps import RowInstruments, bar_times, event_times, with_times
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, market_id
 from quorum.schemas.currencies import NATIONAL, is_coin, pair_of
 from quorum.schemas.errors import ArchiveError
@@ -33,7 +33,7 @@ _SIZES = {"bars": ("volume",), "quotes": ("bid_size", "ask_size")}
 _VALUES = {*_PRICES, *ACTIONS, "pre_close", "rate", "size", "volume", "bid_size", "ask_size"}
 
 
-def market_batch(picked: Picked, batch: Batch) -> Batch:
+def market_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     """Convert the columns of a file's bars, ticks or funding rates to the archive's types, and put them into the batch.
 
     Unreadable values become null. Raises ArchiveError.
@@ -46,7 +46,7 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     batch.report.rows_read = rows + batch.report.rows_dropped
     keys, is_pair = instruments(picked, batch, rows)
     batch.clues = of_rows(picked, keys, symbol_in(batch.report.source), batch)
-    subject = Subject.of(keys, is_pair=is_pair)
+    subject = RowInstruments.of(keys, is_pair=is_pair)
     columns = {ROW: picked[ROW], "key": keys.dictionary_decode()} | _values(picked, batch)
     if kind == "bars":
         columns |= bar_times(picked, written, batch, subject)
@@ -71,7 +71,7 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     return batch
 
 
-def _judge_adjustment(columns: Picked, batch: Batch, *, is_pair: bool, is_own: bool) -> None:
+def _judge_adjustment(columns: Picked, batch: ImportBatch, *, is_pair: bool, is_own: bool) -> None:
     """Report whether bars are adjusted for corporate actions, if their instruments can have any."""
     exempt = [key for key in batch.clues if has_no_actions(key, batch)]
     for key in exempt:
@@ -95,7 +95,7 @@ def _is_blank_or_zero(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.or_(is_blank(column), pc.equal(floats(column), 0.0).fill_null(fill_value=False))
 
 
-def _with_prices(picked: Picked, batch: Batch) -> Picked:
+def _with_prices(picked: Picked, batch: ImportBatch) -> Picked:
     """Drop and count the rows without prices, and quotes of one side. MetaTrader leaves out an unchanged side."""
     if batch.kind == "quotes" and batch.vendor.name == "MetaTrader":
         picked = picked | {side: pc.fill_null_forward(picked[side]) for side in ("bid", "ask")}
@@ -123,7 +123,7 @@ def _oldest_first(picked: Picked) -> tuple[Picked, pa.ChunkedArray]:
     return ({name: each[::-1] for name, each in picked.items()}, written[::-1]) if is_reversed else (picked, written)
 
 
-def _values(picked: Picked, batch: Batch) -> Picked:
+def _values(picked: Picked, batch: ImportBatch) -> Picked:
     """Return the prices and sizes as floats."""
     columns = numbers({name: column for name, column in picked.items() if name in _VALUES}, batch)
     prices = columns.keys() & set(_PRICES)
@@ -154,7 +154,7 @@ def _require_settled(at: pa.ChunkedArray) -> None:
         raise ArchiveError("the rates are less than an hour apart; keep one row for each payment")
 
 
-def _side(picked: Picked, batch: Batch) -> pa.ChunkedArray:
+def _side(picked: Picked, batch: ImportBatch) -> pa.ChunkedArray:
     """Return the aggressor's side. If the buyer was the maker, the seller was the aggressor."""
     if "side" in picked:
         found = sides(picked["side"])

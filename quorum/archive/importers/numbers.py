@@ -11,7 +11,7 @@ from collections.abc import Mapping
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_types import floats, is_text
 from quorum.connectors.external_data import printable
 from quorum.schemas.errors import ArchiveError
@@ -29,7 +29,7 @@ def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.match_substring_regex(column, _BLANK).fill_null(fill_value=True)
 
 
-def numbers(columns: Mapping[str, pa.ChunkedArray], batch: Batch) -> dict[str, pa.ChunkedArray]:
+def numbers(columns: Mapping[str, pa.ChunkedArray], batch: ImportBatch) -> dict[str, pa.ChunkedArray]:
     """Convert a file's columns to floats; unreadable values become null. Raises ArchiveError if they are ambiguous."""
     read = {name: floats(column) for name, column in columns.items()}
     texts = {name: column for name, column in columns.items() if is_text(column.type)}

@@ -8,7 +8,7 @@ from itertools import chain
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_names import plain
 from quorum.archive.importers.column_types import is_text, mostly, times
@@ -30,7 +30,7 @@ _LABEL_COLUMN = re.compile(r"period|frame|freq|quarter|duration|dimension|type|r
 _ANY_LABEL = rf"(?i)^\s*({'|'.join(_LABELS.values())})\s*$"
 
 
-def periods(others: Picked, ends_ns: pa.ChunkedArray, batch: Batch) -> pa.Array:
+def periods(others: Picked, ends_ns: pa.ChunkedArray, batch: ImportBatch) -> pa.Array:
     """Return a label for the reporting period, such as a quarter, that each row of financial statements covers.
 
     It is derived from a column of start dates or of labels among `others`, and is null if there is none. `ends_ns` has

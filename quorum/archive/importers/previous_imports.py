@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pyarrow as pa
 
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.archive.layout import TOPIC_FOLDERS, source_digest, write
 from quorum.archive.yearly_files import read_rows, shared_file, write_shared
 from quorum.connectors.external_data import printable
@@ -27,7 +27,7 @@ REPORTS = "_reports"
 """Folder of the archive with the import reports. Readers skip it."""
 UNMODELED = "_unmodeled"
 """Folder with a copy of each report that has `unmodeled` or `prices`, so that a replay need not read all the others."""
-Source = tuple[Report, pa.Table, pa.Table]
+Source = tuple[ImportReport, pa.Table, pa.Table]
 """The report of a source, its rows in the columns of the archive, and the corporate actions that it tells."""
 
 
@@ -37,10 +37,10 @@ class PreviousImports:
     def __init__(self, root: Path) -> None:
         """Reads nothing until it is needed."""
         self._root, self._store = root, FolderStore(root)
-        self._reports: dict[str, dict[str, dict[Path, Report]]] = {}
+        self._reports: dict[str, dict[str, dict[Path, ImportReport]]] = {}
         self._files: dict[str, dict[str, set[str]]] = {}
 
-    def versions_of(self, report: Report) -> list[Report]:
+    def versions_of(self, report: ImportReport) -> list[ImportReport]:
         """Return the reports of other versions of a file, for the same instrument.
 
         Raises ArchiveError if a report of that kind cannot be read.
@@ -54,13 +54,13 @@ class PreviousImports:
         reports = [each for known in self._reports_of("bars").values() for each in known.values()]
         return [(key, report.interval_ns) for report in reports for key in report.keys if report.interval_ns]
 
-    def bars_besides(self, replacing: Sequence[Report]) -> list[Report]:
+    def bars_besides(self, replacing: Sequence[ImportReport]) -> list[ImportReport]:
         """Return the reports of the earlier imports of bars that the new imports in `replacing` do not replace."""
         gone = {name_of(each) for report in replacing for each in (report, *self.versions_of(report))}
         known = self._reports_of("bars").values() if replacing else ()
         return [each for reports in known for each in reports.values() if name_of(each) not in gone]
 
-    def tables(self, report: Report, columns: list[str]) -> Iterator[pa.Table]:
+    def tables(self, report: ImportReport, columns: list[str]) -> Iterator[pa.Table]:
         """Yield the given columns of the archived rows of the import that `report` describes, one table per file."""
         files = self._files_of(report.kind)
         own = files[_stem(report) + ".parquet"]
@@ -68,7 +68,7 @@ class PreviousImports:
             table = read_rows(self._store, key)
             yield (table if own else table.filter(pc.equal(table["source"], _digest(report)))).select(columns)
 
-    def store(self, sources: Iterable[Source], most_bytes: int) -> Iterator[Report]:
+    def store(self, sources: Iterable[Source], most_bytes: int) -> Iterator[ImportReport]:
         """Write imported rows and their reports to the archive, and yield each report once it is written.
 
         Daily bars are buffered up to `most_bytes`, because all imports share one file of them per year.
@@ -83,7 +83,7 @@ class PreviousImports:
                 waiting, size = [], 0
         yield from self._store_together(waiting)
 
-    def _store_together(self, sources: list[Source]) -> list[Report]:
+    def _store_together(self, sources: list[Source]) -> list[ImportReport]:
         kept = [(report, table) for report, table, _ in sources if table.num_rows]
         older = [self.versions_of(report) for report, _ in kept]
         same = [self._reports_of(report.kind)[report.path].get(self._path(report)) for report, _ in kept]
@@ -102,7 +102,7 @@ class PreviousImports:
             self._save(report, keys)
         return [report for report, *_ in sources]
 
-    def _save(self, report: Report, files: Sequence[str]) -> None:
+    def _save(self, report: ImportReport, files: Sequence[str]) -> None:
         """Write a source's report, and delete those of its own files that are not in `files`."""
         path = self._path(report)
         copy = self._root / UNMODELED / path.name
@@ -115,7 +115,7 @@ class PreviousImports:
         self._reports_of(report.kind)[report.path][path] = report
         self._delete_files(report, files)
 
-    def _remove(self, report: Report) -> None:
+    def _remove(self, report: ImportReport) -> None:
         """Delete a source's files and report."""
         self._delete_files(report, ())
         path = self._path(report)
@@ -123,22 +123,22 @@ class PreviousImports:
         (self._root / UNMODELED / path.name).unlink(missing_ok=True)
         self._reports_of(report.kind)[report.path].pop(path, None)
 
-    def _delete_files(self, report: Report, retained: Sequence[str]) -> None:
+    def _delete_files(self, report: ImportReport, retained: Sequence[str]) -> None:
         files, name = self._files_of(report.kind), _stem(report) + ".parquet"
         for key in sorted(files[name] - set(retained)):
             self._store.delete(key)
         files[name] = set(retained)
 
-    def _path(self, report: Report) -> Path:
+    def _path(self, report: ImportReport) -> Path:
         return self._root / REPORTS / f"{_stem(report)}.json"
 
-    def _reports_of(self, kind: str) -> dict[str, dict[Path, Report]]:
+    def _reports_of(self, kind: str) -> dict[str, dict[Path, ImportReport]]:
         """Return the reports of a kind of row by the imported file's path."""
         if kind not in self._reports:
             known = self._reports[kind] = defaultdict(dict)
             for path in sorted((self._root / REPORTS).glob(f"{kind}-*.json")):
                 try:
-                    report = msgspec.json.decode(path.read_bytes(), type=Report)
+                    report = msgspec.json.decode(path.read_bytes(), type=ImportReport)
                 except UNREADABLE as error:
                     raise ArchiveError(f"{path}: is not an import report ({error}); remove it") from None
                 if (report.kind, self._path(report)) != (kind, path):
@@ -155,28 +155,28 @@ class PreviousImports:
         return self._files[kind]
 
 
-def unmodeled_reports(store: Store) -> Iterator[Report]:
+def unmodeled_reports(store: Store) -> Iterator[ImportReport]:
     """Yield the import reports that a backtest needs for its warnings about the data. Raises ArchiveError."""
     for listed in store.list(f"{UNMODELED}/"):
         try:
-            yield msgspec.json.decode(store.get(listed.key) or b"", type=Report)
+            yield msgspec.json.decode(store.get(listed.key) or b"", type=ImportReport)
         except UNREADABLE:
             raise ArchiveError(f"{store.where}: {printable(listed.key)} is not an import report; remove it") from None
 
 
-def _stem(report: Report) -> str:
+def _stem(report: ImportReport) -> str:
     return f"{report.kind}-{_digest(report)}"
 
 
-def _digest(report: Report) -> str:
+def _digest(report: ImportReport) -> str:
     return source_digest(name_of(report))
 
 
-def _is_shared(report: Report) -> bool:
+def _is_shared(report: ImportReport) -> bool:
     return report.interval_ns >= NS_PER_DAY or report.kind == "actions"
 
 
-def name_of(report: Report) -> str:
+def name_of(report: ImportReport) -> str:
     """Return the name that identifies an import in the archive: file name, content hash and, except for texts, keys.
 
     The file's folder is not part of it, so a file that is imported twice counts once.

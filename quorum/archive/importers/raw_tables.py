@@ -29,7 +29,7 @@ import pyarrow.parquet as pq
 
 from quorum.archive.importers.column_names import KNOWN, SYNONYMS, plain
 from quorum.archive.importers.encodings import as_utf8
-from quorum.archive.importers.report import PLACEHOLDER, Report
+from quorum.archive.importers.report import PLACEHOLDER, ImportReport
 from quorum.archive.importers.text_layouts import csv_layout, has_stray_quotes, json_texts, names_texts
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.extras import not_installed
@@ -89,7 +89,7 @@ def _unpacked(data: bytes, path: Path) -> bytes:
     return data
 
 
-def read_table(data: bytes, path: Path, report: Report, encoding: str = "") -> pa.Table:
+def read_table(data: bytes, path: Path, report: ImportReport, encoding: str = "") -> pa.Table:
     """Read a file's content, and state its type in the report. Columns without names are called 1, 2, 3 and so on.
 
     Raises ArchiveError, ArrowException and `UNREADABLE`.
@@ -222,7 +222,7 @@ def _with_unnamed(names: list[str], row: list[str]) -> list[str]:
     return names if is_time_in_place else ["", *names]
 
 
-def _csv(data: bytes, report: Report) -> pa.Table:
+def _csv(data: bytes, report: ImportReport) -> pa.Table:
     """Read every column as text. The mapping decides later which are numbers and times."""
     if layout := csv_layout(data[:SAMPLE_BYTES]):
         separator, offset, names = layout
@@ -274,14 +274,14 @@ def _rowless_lines(data: bytes, offset: int) -> np.ndarray:
     return np.array([n for n, line in enumerate(lines_, 1) if n <= header or not line], np.int64)
 
 
-def rowless_lines(table: pa.Table, report: Report) -> np.ndarray | None:
+def rowless_lines(table: pa.Table, report: ImportReport) -> np.ndarray | None:
     """Return the numbers of the lines that are no rows, if `read_table` has read this table from a CSV file."""
     if not report.format.startswith("CSV"):
         return None
     return np.frombuffer((table.schema.metadata or {}).get(_ROWLESS, b""), np.int64)
 
 
-def _report_skipped(skipped: list[pa_csv.InvalidRow], table: pa.Table, report: Report) -> None:
+def _report_skipped(skipped: list[pa_csv.InvalidRow], table: pa.Table, report: ImportReport) -> None:
     """Count the rows with another number of fields than the header. Raises ArchiveError if there are no others."""
     for row in skipped:
         if row.number == len(table) + len(skipped) and row.actual_columns == 1 and not re.match(r"\W*\d", row.text):
@@ -297,7 +297,7 @@ def _report_skipped(skipped: list[pa_csv.InvalidRow], table: pa.Table, report: R
             )
 
 
-def without_placeholders(table: pa.Table, report: Report) -> pa.Table:
+def without_placeholders(table: pa.Table, report: ImportReport) -> pa.Table:
     """Drop and count rows such as `Null,Null,Null`, which scrapers write for a page that they could not read."""
     if {field.type for field in table.schema if field.name != ROW} != {pa.string()}:
         return table
@@ -322,7 +322,7 @@ def _distinct(names: Sequence[str]) -> list[str]:
     return list(found)[1:]
 
 
-def _json(data: bytes, path: Path, report: Report) -> pa.Table:
+def _json(data: bytes, path: Path, report: ImportReport) -> pa.Table:
     """Read JSON lines, or the rows in one JSON value."""
     value, has_texts = _decode(data), names_texts(data[:SAMPLE_BYTES])
     whole = _rows_in(value)

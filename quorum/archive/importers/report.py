@@ -38,7 +38,7 @@ Unmodeled = Literal[
 """
 
 
-class Finding(msgspec.Struct):
+class RowFinding(msgspec.Struct):
     """Rows that were dropped or repaired for one reason."""
 
     rows: int
@@ -72,7 +72,7 @@ class Outliers(msgspec.Struct, frozen=True):
     """Time of the first spike."""
 
 
-class Report(msgspec.Struct, kw_only=True):
+class ImportReport(msgspec.Struct, kw_only=True):
     """The report on importing one kind of data from one source: rows read, rows dropped, gaps and outliers."""
 
     source: str
@@ -97,8 +97,8 @@ class Report(msgspec.Struct, kw_only=True):
     """If known: `raw` bars are as traded, `unadjusted` list their dividends, `adjusted` include them."""
     actions: dict[str, int] = {}
     """Numbers of corporate actions, by kind."""
-    dropped: dict[str, Finding] = {}
-    widened: Finding | None = None
+    dropped: dict[str, RowFinding] = {}
+    widened: RowFinding | None = None
     """Bars that were kept with a wider range."""
     out_of_order: int = 0
     """Number of rows that followed a later one of the same key. They have been sorted."""
@@ -118,14 +118,14 @@ class Report(msgspec.Struct, kw_only=True):
     instruments: dict[str, Facts] | msgspec.UnsetType = msgspec.UNSET
     """The definitions after the import, by key. A stored report lacks them, because the catalog has them."""
 
-    def sibling(self, source: str) -> Report:
+    def sibling(self, source: str) -> ImportReport:
         """Return an empty report for another part of the same file, such as a member of a zip, named `source`."""
-        return Report(source=source, path=self.path, source_sha256=self.source_sha256, kind=self.kind)
+        return ImportReport(source=source, path=self.path, source_sha256=self.source_sha256, kind=self.kind)
 
     def drop(self, reason: str, rows: int, *examples: str) -> None:
         """Count dropped rows. The first examples of each reason are kept, truncated and made printable."""
         if rows:
-            known = self.dropped.setdefault(reason, Finding(0, "; ".join(map(printable, examples))))
+            known = self.dropped.setdefault(reason, RowFinding(0, "; ".join(map(printable, examples))))
             known.rows += rows
 
     @property
@@ -134,7 +134,7 @@ class Report(msgspec.Struct, kw_only=True):
         return sum(each.rows for each in self.dropped.values())
 
     @property
-    def losses(self) -> dict[str, Finding]:
+    def losses(self) -> dict[str, RowFinding]:
         """Dropped rows by reason, except those that tell nothing: duplicates, blanks and withdrawn trades."""
         return {
             reason: each
@@ -143,10 +143,10 @@ class Report(msgspec.Struct, kw_only=True):
         }
 
 
-def findings_in_words(kind: str, dropped: Mapping[str, Finding], widened: Finding | None) -> list[str]:
+def findings_in_words(kind: str, dropped: Mapping[str, RowFinding], widened: RowFinding | None) -> list[str]:
     """Return a sentence for each reason why rows of a kind were dropped, and one about bars with a wider range."""
 
-    def sentence(finding: Finding, fate: str, reason: str) -> str:
+    def sentence(finding: RowFinding, fate: str, reason: str) -> str:
         noun = "bar" if kind == "bars" else "row"
         subject = f"1 {noun} was" if finding.rows == 1 else f"{finding.rows:,} {noun}s were"
         return f"{subject} {fate}: {reason} ({finding.example})"

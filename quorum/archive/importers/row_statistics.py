@@ -9,7 +9,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive.column_checks import Floats, Ints, Mask
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.clues import known_kind
 from quorum.archive.importers.report import Gaps, Outliers
 from quorum.archive.layout import MARKET_KINDS, by_value
@@ -43,7 +43,7 @@ USUAL_BARS, CRASH_FACTOR = 20, 3
 """A crash has this many times the median range or volume of the bars before it."""
 
 
-def measure(batch: Batch) -> None:
+def measure(batch: ImportBatch) -> None:
     """Add a batch's keys, time span and longest pause to its import report, and for prices the gaps and outliers.
 
     The batch must not be empty.
@@ -67,7 +67,7 @@ def shown_times(kind: str, table: pa.Table) -> Ints:
     return times
 
 
-def _measure_instruments(batch: Batch) -> None:
+def _measure_instruments(batch: ImportBatch) -> None:
     """Add up the gaps and outliers of all instruments, with the worst as the example."""
     report, table = batch.report, batch.table
     if batch.kind == "bars":
@@ -87,7 +87,7 @@ def _measure_instruments(batch: Batch) -> None:
         report.outliers = replace(max(moves, key=lambda each: (each.spikes > 0, abs(each.largest_pct))), **total)
 
 
-def kept_below_zero(batch: Batch) -> Mask:
+def kept_below_zero(batch: ImportBatch) -> Mask:
     """Return a mask of the rows whose negative prices are accepted as real, and report the others, which will be
     dropped.
 

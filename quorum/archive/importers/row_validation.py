@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.column_checks import CHECKS, OUTSIDE_RANGE, Mask, faults
 from quorum.archive.importers.bar_ranges import widen_ranges
-from quorum.archive.importers.batch import Batch, set_column
+from quorum.archive.importers.batch import ImportBatch, set_column
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import CONFLICT, DUPLICATE, MINOR
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
@@ -24,7 +24,7 @@ MINOR_VOLUME, MINOR_DEVIATION = 0.1, 0.1
 _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}
 
 
-def examine(batch: Batch) -> pa.Table:
+def examine(batch: ImportBatch) -> pa.Table:
     """Return the valid rows in the archive's order, and complete the report.
 
     Dropped and counted: rows with missing or impossible values, exact duplicates, and all but one of different
@@ -53,7 +53,7 @@ def examine(batch: Batch) -> pa.Table:
     return batch.table.select(SCHEMAS[batch.kind].names)
 
 
-def _keep_requested_time(batch: Batch) -> None:
+def _keep_requested_time(batch: ImportBatch) -> None:
     """Drop rows that were observed outside the requested time. Those without a time stay."""
     before = batch.table.num_rows
     for is_inside, bound in ((pc.greater_equal, batch.settings.start_ns), (pc.less, batch.settings.end_ns)):
@@ -67,7 +67,7 @@ def _keep_requested_time(batch: Batch) -> None:
     batch.report.rows_outside = before - batch.table.num_rows
 
 
-def _drop_undated(batch: Batch) -> None:
+def _drop_undated(batch: ImportBatch) -> None:
     """Drop and count rows without a time, and quote the first as the file has it."""
     occurred, observed = batch.table["occurred_at"], batch.table["observed_at"]
     if not (occurred.null_count or observed.null_count):
@@ -79,7 +79,7 @@ def _drop_undated(batch: Batch) -> None:
     batch.table = batch.table.filter(pc.invert(is_undated))
 
 
-def _sort(batch: Batch) -> None:
+def _sort(batch: ImportBatch) -> None:
     """Sort by `observed_at`, keeping the order of equal times. A file that lists one key after another is in order."""
     if _count_late(table := batch.table):
         own = by_value(table.select(["key", "observed_at"]), "key")
@@ -93,7 +93,7 @@ def _count_late(table: pa.Table) -> int:
     return int(np.count_nonzero(at < np.maximum.accumulate(at)))
 
 
-def _number(batch: Batch) -> None:
+def _number(batch: ImportBatch) -> None:
     """Number rows by their time in ns, adding 1 ns for each further row of the same time.
 
     Numbers are unique and increasing, a file always gets the same ones, and files of different days do not collide.
@@ -102,7 +102,7 @@ def _number(batch: Batch) -> None:
     batch.table = set_column(batch.table, "number", pa.array(np.maximum.accumulate(at - place) + place))
 
 
-def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
+def _faults(batch: ImportBatch) -> Iterator[tuple[str, str, Mask]]:
     for name in _NOT_EMPTY.get(batch.kind, ()):
         yield name, "is empty", pc.equal(pc.utf8_trim_whitespace(batch.table[name]), "").to_numpy()
     columns = {name: batch.table[name].to_numpy() for name in {check.field for check in CHECKS[batch.kind]}}
@@ -112,7 +112,7 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
             yield check.field, check.reason, broken
 
 
-def _drop_duplicates(batch: Batch) -> None:
+def _drop_duplicates(batch: ImportBatch) -> None:
     """Keep one row of each id: the bar with most volume, or else the earliest row.
 
     Rows that differ only in their time of receipt are exact duplicates. So is a text that was collected again, perhaps

@@ -12,7 +12,7 @@ from pathlib import Path
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
+from quorum.archive.importers.batch import ImportBatch, clock_skew_ms, latencies_ns, shifted
 from quorum.archive.importers.binance import is_recording, read_binance
 from quorum.archive.importers.clues import of_file
 from quorum.archive.importers.column_mapping import pick
@@ -32,16 +32,16 @@ from quorum.archive.importers.raw_tables import (
     rowless_lines,
     without_placeholders,
 )
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.series import series_batch
-from quorum.archive.importers.settings import Settings, check_options
+from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.archive.importers.text_columns import has_texts
 from quorum.archive.importers.text_files import read_texts
 from quorum.archive.importers.vendors import vendor_of
 from quorum.archive.instruments.catalog import changing_catalog, read_catalog
 from quorum.archive.instruments.definition import assumed, read
-from quorum.archive.instruments.evidence import Evidence
+from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.layout import MARKET_KINDS, TOPIC_FOLDERS
 from quorum.connectors.external_data import printable
 from quorum.connectors.files.size_limits import check_unpacked
@@ -83,11 +83,11 @@ def _is_hidden(path: Path, folder: Path) -> bool:
 def import_files(
     paths: Sequence[Path],
     root: Path,
-    settings: Settings,
+    settings: ImportSettings,
     *,
     dry: bool = False,
     progress: Callable[[Path], Progress] = lambda _: lambda _: None,
-) -> Iterator[Report]:
+) -> Iterator[ImportReport]:
     """Import files into the archive at `root`, and yield a report for each of their sources as it is finished.
 
     All files of one call are assumed to come from one recorder, whose clock skew is computed over all of them. An empty
@@ -100,7 +100,7 @@ def import_files(
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
     previous = PreviousImports(root)
-    vetting, evidence, room = Vetting(settings, previous), Evidence(settings.define), HELD_BYTES
+    vetting, evidence, room = Vetting(settings, previous), ImportEvidence(settings.define), HELD_BYTES
     held: dict[Path, list[Source]] = {}
     skews_ms: dict[Path, int] = {}
     for path, batches, skew_ms in _with_skews(paths, root, settings, progress):
@@ -125,7 +125,7 @@ def import_files(
         yield replace(report, instruments={key: definitions[key].facts for key in report.keys if key in definitions})
 
 
-def _testify(batch: Batch, evidence: Evidence) -> None:
+def _testify(batch: ImportBatch, evidence: ImportEvidence) -> None:
     """Add what an examined source shows about its instruments."""
     if batch.kind not in MARKET_KINDS:
         evidence.add_extra(batch.kind, batch.report.keys)
@@ -139,8 +139,8 @@ def _testify(batch: Batch, evidence: Evidence) -> None:
 
 
 def _with_skews(
-    paths: Sequence[Path], root: Path, settings: Settings, progress: Callable[[Path], Progress]
-) -> Iterator[tuple[Path, list[Batch], int]]:
+    paths: Sequence[Path], root: Path, settings: ImportSettings, progress: Callable[[Path], Progress]
+) -> Iterator[tuple[Path, list[ImportBatch], int]]:
     """Yield each file's batches and the correction of its receive times, in ms.
 
     Only ticks are recorded precisely enough to compute it. Those with receive times come last, and are read twice.
@@ -159,7 +159,7 @@ def _with_skews(
         yield path, read_batches(path, root, settings), skew_ms
 
 
-def _examined(batches: list[Batch], skew_ms: int) -> list[Source]:
+def _examined(batches: list[ImportBatch], skew_ms: int) -> list[Source]:
     return [(batch.report, examine(shifted(batch, skew_ms)), actions_of(batch)) for batch in batches]
 
 
@@ -170,12 +170,12 @@ def _content(path: Path) -> bytes:
         raise ArchiveError(f"{path}: cannot be read: {error.strerror or error}") from None
 
 
-def _new_report(path: Path, content: bytes, root: Path, settings: Settings) -> Report:
+def _new_report(path: Path, content: bytes, root: Path, settings: ImportSettings) -> ImportReport:
     place = Path(os.path.relpath(path, root)).as_posix()
-    return Report(source=path.name, path=place, source_sha256=sha256(content).hexdigest(), kind=settings.kind)
+    return ImportReport(source=path.name, path=place, source_sha256=sha256(content).hexdigest(), kind=settings.kind)
 
 
-def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
+def read_batches(path: Path, root: Path, settings: ImportSettings) -> list[ImportBatch]:
     """Parse a file into batches of rows, at least one for each file in a zip.
 
     Writes nothing. Raises ArchiveError, which names the file.
@@ -183,12 +183,12 @@ def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
     named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
     content = _content(path)
     whole = _new_report(path, content, root, settings)
-    batches: list[Batch] = []
+    batches: list[ImportBatch] = []
     try:
         found, size = list(members(path, content)), 0
         for name, data in found:
             report = whole.sibling(f"{path.name}/{printable(name)}" if len(found) > 1 else path.name)
-            new = list(_batches(path, name, data, Batch(named, report)))
+            new = list(_batches(path, name, data, ImportBatch(named, report)))
             batches += new
             if len(found) > 1:  # each member may be packed itself, and stay just within the limit
                 check_unpacked(path, size := size + sum(batch.table.nbytes for batch in new), len(content))
@@ -207,7 +207,7 @@ def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
     return batches
 
 
-def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Batch]:
+def _batches(path: Path, member: str, data: bytes, batch: ImportBatch) -> Iterator[ImportBatch]:
     """Recognize the content of a file, and yield one batch for each kind of event in it."""
     if is_recording(data):
         yield from read_binance(data, batch.settings, batch.report)

@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import OTHER, Picked
 from quorum.archive.importers.column_types import strings, times
 from quorum.archive.importers.file_names import ENDINGS
@@ -15,13 +15,13 @@ from quorum.archive.importers.periods import periods
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import instruments, of_symbol
-from quorum.archive.importers.timestamps import Subject, are_midnights, event_times, with_times
+from quorum.archive.importers.timestamps import RowInstruments, are_midnights, event_times, with_times
 from quorum.connectors.external_data import printable
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 
 
-def series_batch(picked: Picked, batch: Batch) -> Batch:
+def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     """Convert a table of dated values, such as earnings, to the batch's rows of series: one row per value.
 
     Raises ArchiveError if no column has numbers.
@@ -33,7 +33,7 @@ def series_batch(picked: Picked, batch: Batch) -> Batch:
         batch.vendor = batch.vendor._replace(zone="UTC")  # dates need no zone
     elif "observed_at" in picked and are_midnights(picked["ts"]):
         picked["ts"] = times(picked["ts"], "").cast(pa.timestamp("ns", "UTC"))
-    shared = {ROW: picked[ROW], "key": keys} | event_times(picked, batch, Subject(np.zeros(count, np.int64)))
+    shared = {ROW: picked[ROW], "key": keys} | event_times(picked, batch, RowInstruments(np.zeros(count, np.int64)))
     cells = {name.removeprefix(OTHER): each for name, each in picked.items() if name.startswith(OTHER)}
     labels = periods(cells, shared["occurred_at"], batch)
     if "value" in picked:

@@ -36,7 +36,7 @@ _OPTIONAL = {
 """Settings that only some files need, with their option and what it is for."""
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
+class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The options of an import; see `quorum import --help`. Those left out are inferred from the file if possible."""
 
     kind: Kind = "auto"
@@ -90,12 +90,12 @@ class MissingOptionError(ArchiveError):
     """
 
     def __init__(self, problem: str, field: str, examples: str) -> None:
-        """`field` is that of `Settings`, and `examples` are possible values."""
+        """`field` is that of `ImportSettings`, and `examples` are possible values."""
         super().__init__(f"{problem}; set {_OPTIONAL[field][0]}: {examples}")
         self.field, self.option = field, _OPTIONAL[field][0]
 
 
-def check_options(settings: Settings) -> None:
+def check_options(settings: ImportSettings) -> None:
     """Raise ArchiveError if the time zone is unknown or the format of times cannot be used."""
     split_zone(settings.tz or "UTC")
     if "%Z" in settings.time_format:
@@ -106,9 +106,9 @@ def check_options(settings: Settings) -> None:
         raise ArchiveError("--time-format: %H ignores AM and PM; write %I for the hour")
 
 
-def check_used(settings: Settings, used: Container[str]) -> None:
+def check_used(settings: ImportSettings, used: Container[str]) -> None:
     """Raise ArchiveError if an option was set, but no file's reader has used it."""
-    default = Settings(kind=settings.kind)
+    default = ImportSettings(kind=settings.kind)
     for field, (option, purpose) in _OPTIONAL.items():
         if field not in used and getattr(settings, field) != getattr(default, field):
             raise ArchiveError(f"{option} has no effect here: it is for {purpose}; remove it")

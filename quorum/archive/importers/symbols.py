@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import strings
 from quorum.archive.importers.file_names import symbol_in
@@ -24,7 +24,7 @@ MAX_NAMED = 8
 SYMBOL = "{symbol}"
 
 
-def of_symbol(picked: Picked, batch: Batch) -> Picked:
+def of_symbol(picked: Picked, batch: ImportBatch) -> Picked:
     """Keep only the rows of the symbols to import.
 
     Raises ArchiveError if several symbols would merge into one instrument.
@@ -58,7 +58,7 @@ def of_symbol(picked: Picked, batch: Batch) -> Picked:
     return picked
 
 
-def instruments(picked: Picked, batch: Batch, rows: int) -> tuple[pa.DictionaryArray, bool]:
+def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.DictionaryArray, bool]:
     """Return each row's instrument, and whether their symbols are pairs of currencies or coins. Raises ArchiveError."""
     pattern, own = batch.settings.instrument or f"{SYMBOL}@file", symbol_in(batch.report.source)
     batch.used.add("instrument")

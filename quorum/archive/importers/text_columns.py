@@ -9,17 +9,17 @@ from statistics import fmean
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import CLOCK
 from quorum.archive.importers.column_names import CONTENT, SYNONYMS, plain
 from quorum.archive.importers.column_types import is_text, mostly, sample, strings, times
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.importers.text_keys import are_symbols
 from quorum.archive.importers.text_layouts import is_prose
 from quorum.archive.importers.text_names import IN_SOURCE, OF_FORUMS, POSSIBLE_KEY
 from quorum.archive.importers.text_times import TWEET_ADDRESS, ZONE, is_unix
-from quorum.archive.importers.written_times import Written, read_time
+from quorum.archive.importers.written_times import ParsedTime, read_time
 from quorum.archive.layout import TEXT_KINDS
 from quorum.connectors.external_data import printable
 from quorum.schemas.errors import ArchiveError
@@ -54,7 +54,7 @@ SPARE_TEXT = "missing texts"
 """Column that stands in where `text` is blank, such as an article for its summary."""
 
 
-def has_texts(table: pa.Table, settings: Settings) -> bool:
+def has_texts(table: pa.Table, settings: ImportSettings) -> bool:
     """Return whether a table is to be imported as news or posts."""
     if settings.kind != "auto":
         return settings.kind in TEXT_KINDS
@@ -77,7 +77,7 @@ def flattened(table: pa.Table) -> pa.Table:
     return pa.concat_tables(table.drop_columns(ranked).append_column("title", strings(table[name])) for name in ranked)
 
 
-def text_columns(table: pa.Table, batch: Batch) -> Named:
+def text_columns(table: pa.Table, batch: ImportBatch) -> Named:
     """Return which column of a flattened table holds each field of a news item or a post, such as `title`.
 
     Also sets the batch's kind to `news` or `tweets`. Raises ArchiveError if no column has texts or times.
@@ -149,7 +149,7 @@ def _content(table: pa.Table, told: Named) -> Named:
     return {field: name for field, name in found.items() if name}
 
 
-def _other_prose(table: pa.Table, named: Named, batch: Batch) -> Named:
+def _other_prose(table: pa.Table, named: Named, batch: ImportBatch) -> Named:
     """Return the longest unused column of prose as the text if there is only a title, and report the others."""
     unused = [name for name in _with_prose(table) if name not in named.values()]
     bodies = [name for name in unused if "text" not in named and not _OF_LABELS.search(name)]
@@ -159,7 +159,7 @@ def _other_prose(table: pa.Table, named: Named, batch: Batch) -> Named:
     return {"text": body} if body else {}
 
 
-def _kind(table: pa.Table, content: Named, batch: Batch) -> str:
+def _kind(table: pa.Table, content: Named, batch: ImportBatch) -> str:
     if batch.settings.kind in TEXT_KINDS:
         return batch.settings.kind
     if "title" in content:
@@ -194,7 +194,7 @@ def _link(table: pa.Table, known: str, others: list[str]) -> str:
     return known if distinct.get(known, 0) > 1 else max(distinct, key=distinct.__getitem__, default="")
 
 
-def is_from_reddit(table: pa.Table, batch: Batch) -> bool:
+def is_from_reddit(table: pa.Table, batch: ImportBatch) -> bool:
     """Return whether the rows are posts on Reddit, whose addresses are often those of the pages they link to."""
     if _called(table, OF_FORUMS.split()) or re.search("(?i)reddit|wallstreetbets", batch.report.source):
         return True
@@ -229,14 +229,14 @@ def are_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.equal(pc.utf8_trim_whitespace(strings(column).fill_null("")), "")
 
 
-def _sampled_times(column: pa.ChunkedArray) -> list[Written]:
+def _sampled_times(column: pa.ChunkedArray) -> list[ParsedTime]:
     """Return the readable times in a sample of a column, or [] if it is not one of times."""
     if pa.types.is_nested(column.type):
         return []
     values = sample(times(column, "").cast(pa.timestamp("ns", "UTC")).cast(pa.string()) if is_unix(column) else column)
     values = [" ".join(value.split()) for value in values]
     read = [read_time(value) for value in values if len(value) < _LONGEST_TIME and "://" not in value]
-    is_readable = 2 * sum(time != Written() for time in read) > len(values)
+    is_readable = 2 * sum(time != ParsedTime() for time in read) > len(values)
     return [time for time in read if time.date] if is_readable else []
 
 
@@ -247,7 +247,7 @@ def _time(table: pa.Table) -> str:
     """
     published = (name for name in table.column_names if re.search("(?i)^[^.]*publi(sh|c)(?!er)", name))
     known = _called(table, ["ts"]) or [*published, *_called(table, _NEWS["ts"])]
-    read: dict[str, list[Written]] = {
+    read: dict[str, list[ParsedTime]] = {
         name: found
         for name in (*known, *table.column_names)
         if not (_OF_OTHERS.search(name) or _OF_PERIODS.search(name))
@@ -274,11 +274,11 @@ def _time(table: pa.Table) -> str:
     return max(same, key=lambda name: _precision(read[name]))
 
 
-def _precision(read: list[Written]) -> tuple[bool, bool]:
+def _precision(read: list[ParsedTime]) -> tuple[bool, bool]:
     return any(time.clock_ns for time in read), any(time.clock_ns and time.zone for time in read)
 
 
-def _day(time: Written) -> int:
+def _day(time: ParsedTime) -> int:
     """Return a rough count of days by which to compare columns; 0 if the order of the date is unknown."""
     year, month, day = map(int, time.date)
     return (12 * year + month) * 31 + day if time.date[0][2:] else 0

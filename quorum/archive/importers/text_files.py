@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from quorum.archive.importers.batch import Batch, set_column
+from quorum.archive.importers.batch import ImportBatch, set_column
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import mostly, strings
 from quorum.archive.importers.raw_tables import ROW
@@ -37,7 +37,7 @@ _PLACE = "#place"
 _SITE = r"^https?://(?:www\.)?(?P<author>[^/?#@]+)(?:[/?#]|$)"
 
 
-def read_texts(table: pa.Table, batch: Batch) -> Batch:
+def read_texts(table: pa.Table, batch: ImportBatch) -> ImportBatch:
     """Fill the batch with the texts of a table. Raises ArchiveError."""
     batch.settings = replace(batch.settings, symbol=",".join(map(key_of, batch.settings.symbol.split(","))))
     table = flattened(table)
@@ -60,7 +60,7 @@ def read_texts(table: pa.Table, batch: Batch) -> Batch:
     return text_batch(_without_undated(picked, table, named.get("ts") or named["url"], batch), batch)
 
 
-def _without_undated(picked: Picked, table: pa.Table, name: str, batch: Batch) -> Picked:
+def _without_undated(picked: Picked, table: pa.Table, name: str, batch: ImportBatch) -> Picked:
     """Drop and count texts without a time, quoting the file's column `name`."""
     undated = table.select([ROW, name]).take(picked[_PLACE].filter(picked["ts"].is_null()))
     for row, cell in zip(undated[ROW].to_pylist(), undated[name].to_pylist(), strict=True):
@@ -69,7 +69,7 @@ def _without_undated(picked: Picked, table: pa.Table, name: str, batch: Batch) -
     return {field: column.filter(picked["ts"].is_valid()) for field, column in picked.items()}
 
 
-def _without_blanks(table: pa.Table, named: Named, batch: Batch) -> pa.Table:
+def _without_blanks(table: pa.Table, named: Named, batch: ImportBatch) -> pa.Table:
     """Drop and count rows without any text, and repetitions of the header."""
     is_blank = pa.scalar(value=True)
     for name in (named[field] for field in ("title", "text") if field in named):
@@ -121,7 +121,7 @@ def _unquoted(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return pa.chunked_array([[*map(unquoted, column.to_pylist())]], pa.string())
 
 
-def _ids(picked: Picked, batch: Batch) -> pa.ChunkedArray:
+def _ids(picked: Picked, batch: ImportBatch) -> pa.ChunkedArray:
     """Return the ids that tell texts apart, with nulls for row numbers, rounded ids and those of another text."""
     contents = picked[AUTHOR_AND_CONTENT[batch.kind][1]].to_pylist()
     useless = r"^\d\.\d+[eE]\+\d+$" + (r"|^\d{1,6}$" if len(contents) >= MIN_NUMBERED_ROWS else "")
@@ -136,7 +136,7 @@ def _ids(picked: Picked, batch: Batch) -> pa.ChunkedArray:
     return pa.chunked_array([own], pa.string())
 
 
-def _authors(picked: Picked, batch: Batch, forum: str) -> pa.ChunkedArray:
+def _authors(picked: Picked, batch: ImportBatch, forum: str) -> pa.ChunkedArray:
     """Return each row's author or publisher. Without one and without `--source`, it is the forum or the address."""
     field, absent = AUTHOR_AND_CONTENT[batch.kind][0], pa.chunked_array([pa.nulls(len(picked[ROW]))])
     authors = pc.replace_substring_regex(strings(picked.get(field, absent)).fill_null(""), _NAME_IN_OBJECT, r"\1\2")

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 import pyarrow as pa
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import sample
 from quorum.archive.importers.file_names import ENDINGS
@@ -52,7 +52,7 @@ def _is_symbol(word: str) -> bool:
     return bool(_SYMBOL.fullmatch(word)) and word not in _NO_SYMBOLS
 
 
-def with_keys(picked: Picked, batch: Batch) -> Picked:
+def with_keys(picked: Picked, batch: ImportBatch) -> Picked:
     """Assign each imported news item or post to the symbols that it is about, with one row per item and symbol."""
     if "key" in picked or batch.settings.key:
         return one_row_per_key(picked, batch, MARKET if not batch.settings.key else None)
@@ -76,7 +76,7 @@ def _cashtags(text: str) -> list[str]:
     return [tag[1].upper() for tag in tags if not edges.isdisjoint(tag.span())]
 
 
-def one_row_per_key(picked: Picked, batch: Batch, default: str | None = None) -> Picked:
+def one_row_per_key(picked: Picked, batch: ImportBatch, default: str | None = None) -> Picked:
     """Repeat each text for every symbol that its row lists, as an array or as in `AAPL,MSFT` and `['AAPL', 'MSFT']`."""
     name = "symbol" if "symbol" in picked else "key"
     if name not in picked:

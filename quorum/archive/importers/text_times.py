@@ -14,13 +14,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Ints, Mask
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_names import plain
 from quorum.archive.importers.column_types import integers, mostly, sample, strings, times
 from quorum.archive.importers.dates import dates_from_parts
 from quorum.archive.importers.settings import MissingOptionError
-from quorum.archive.importers.written_times import UTC, ZONES, Written, read_time
+from quorum.archive.importers.written_times import UTC, ZONES, ParsedTime, read_time
 from quorum.connectors.external_data import printable
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.fields import LATEST_NS
@@ -49,7 +49,7 @@ def is_unix(column: pa.ChunkedArray) -> bool:
     return mostly(column, _UNIX) and not mostly(column, r"^20\d\d[01]\d[0-3]\d")
 
 
-def publication_times(picked: Picked, name: str, batch: Batch) -> pa.ChunkedArray:
+def publication_times(picked: Picked, name: str, batch: ImportBatch) -> pa.ChunkedArray:
     """Return when the texts were published, with nulls where that cannot be read. Raises ArchiveError.
 
     `name` is what the file calls the column `ts`. Without that column, the ids of tweets tell their times.
@@ -87,7 +87,7 @@ def _timestamps(at: Ints) -> pa.ChunkedArray:
     return pa.chunked_array([pa.array(at, pa.timestamp("ns", "UTC"), mask=at == UNKNOWN)])
 
 
-def _read(picked: Picked, batch: Batch) -> tuple[Ints, Mask, np.ndarray]:
+def _read(picked: Picked, batch: ImportBatch) -> tuple[Ints, Mask, np.ndarray]:
     """Return the times on their own clock in ns, which of them are only dates, and the zones that they name."""
     column, form = picked["ts"], batch.settings.time_format
     if not form and CLOCK not in picked and (is_unix(column) or _is_iso_in_utc(column)):
@@ -98,7 +98,7 @@ def _read(picked: Picked, batch: Batch) -> tuple[Ints, Mask, np.ndarray]:
     if CLOCK in picked:
         text = pc.replace_substring_regex(text, r"[ T]00:00(:00(\.0+)?)?$", "")
     parts = [text, *(strings(picked[name]) for name in (CLOCK, ZONE) if name in picked)]
-    written: list[Written] = []
+    written: list[ParsedTime] = []
     for cell in pc.binary_join_element_wise(*parts, " ", null_handling="replace").to_pylist():
         time = read_time(cell, form)
         if written and re.fullmatch(r"\s*\d\d:\d\d[AP]M\s*", cell):  # finviz dates only the newest row of each day
@@ -115,7 +115,7 @@ def _is_iso_in_utc(column: pa.ChunkedArray) -> bool:
     return bool(pc.all(pc.match_substring_regex(strings(column), pattern)).as_py())
 
 
-def _days(dates: list[tuple[str, ...]], batch: Batch) -> dict[tuple[str, ...], int]:
+def _days(dates: list[tuple[str, ...]], batch: ImportBatch) -> dict[tuple[str, ...], int]:
     """Return the start of each valid date in ns. Raises MissingOptionError if the order of day and month is open."""
     runs, days = [date for date, _ in groupby(filter(None, dates))], dict[tuple[str, ...], int]()
     for begins_with_year in (True, False):
@@ -151,7 +151,7 @@ def _date_american_midnights(local: Ints, zones: np.ndarray, has_clock: Mask) ->
     return restored
 
 
-def _assumed_zone(picked: Picked, name: str, local: Ints, batch: Batch) -> tuple[str, str]:
+def _assumed_zone(picked: Picked, name: str, local: Ints, batch: ImportBatch) -> tuple[str, str]:
     """Return the zone of times that name none, and the reason for it."""
     batch.used.add("tz")
     if batch.settings.tz:

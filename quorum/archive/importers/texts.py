@@ -9,7 +9,7 @@ from __future__ import annotations
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import booleans, integers, strings
 from quorum.archive.importers.raw_tables import ROW
@@ -22,7 +22,7 @@ FirstKey = dict[str, str | None]
 AUTHOR_AND_CONTENT = {"tweets": ("author", "text"), "news": ("source", "title")}
 
 
-def text_batch(picked: Picked, batch: Batch, first_key: FirstKey | None = None) -> Batch:
+def text_batch(picked: Picked, batch: ImportBatch, first_key: FirstKey | None = None) -> ImportBatch:
     """Put imported news or posts into the batch. Raises ArchiveError if their subject or author is unknown.
 
     `first_key` remembers, across the tables of one file, the first key of each id.
@@ -63,7 +63,7 @@ def text_batch(picked: Picked, batch: Batch, first_key: FirstKey | None = None) 
     return batch
 
 
-def _tidy(name: str, column: pa.ChunkedArray, batch: Batch) -> pa.ChunkedArray:
+def _tidy(name: str, column: pa.ChunkedArray, batch: ImportBatch) -> pa.ChunkedArray:
     """Truncate long values and remove characters that events do not allow, and count both."""
     if column.type != pa.string():
         return column
@@ -78,7 +78,7 @@ def _tidy(name: str, column: pa.ChunkedArray, batch: Batch) -> pa.ChunkedArray:
     return cut
 
 
-def _ids(known: list[str | None], columns: Picked, batch: Batch) -> list[str]:
+def _ids(known: list[str | None], columns: Picked, batch: ImportBatch) -> list[str]:
     """Return the known ids, and a hash of author, time and content for each row without one."""
     author, content = AUTHOR_AND_CONTENT[batch.kind]
     if hashed := sum(not each for each in known):

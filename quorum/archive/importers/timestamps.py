@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Ints
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.clues import shared_calendar
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_types import ZONED, is_numeric, is_text, mostly, sample, times
@@ -49,7 +49,7 @@ _SESSIONS = {
 """Zones by the start and the end of their exchange's day, and by whether it trades during lunch."""
 
 
-class Subject(NamedTuple):
+class RowInstruments(NamedTuple):
     """The instrument of each imported row, and whether these are currencies or coins, which have no
     trading sessions.
     """
@@ -61,12 +61,12 @@ class Subject(NamedTuple):
     is_coin: bool = False
 
     @classmethod
-    def of(cls, keys: pa.DictionaryArray, *, is_pair: bool) -> Subject:
+    def of(cls, keys: pa.DictionaryArray, *, is_pair: bool) -> RowInstruments:
         """Describe which instrument each row is about, given the rows' instrument ids."""
         return cls(keys.indices.to_numpy(), is_pair, all(map(is_coin, keys.dictionary.to_pylist())))
 
 
-def with_times(picked: Picked, batch: Batch) -> Picked:
+def with_times(picked: Picked, batch: ImportBatch) -> Picked:
     """Return the columns with a time of day joined to its date, and with all times in a form that `times` reads."""
     picked = dict(picked)
     clock, names = picked.pop(CLOCK, None), [name for name in ("ts", "observed_at") if name in picked]
@@ -80,7 +80,9 @@ def with_times(picked: Picked, batch: Batch) -> Picked:
     return picked
 
 
-def event_times(picked: Picked, batch: Batch, subject: Subject | None = None, closed: object = None) -> Picked:
+def event_times(
+    picked: Picked, batch: ImportBatch, subject: RowInstruments | None = None, closed: object = None
+) -> Picked:
     """Return when each imported row occurred and when it was observed. If the file has only one, the other is derived.
 
     For bars, `closed` gives the time of occurrence.
@@ -113,7 +115,7 @@ def are_midnights(column: pa.ChunkedArray) -> bool:
     return not (times(local, "").drop_null().to_numpy() % NS_PER_DAY).any()
 
 
-def _has_zone(column: pa.ChunkedArray, batch: Batch) -> bool:
+def _has_zone(column: pa.ChunkedArray, batch: ImportBatch) -> bool:
     if pa.types.is_temporal(column.type):
         return getattr(column.type, "tz", None) is not None
     if is_numeric(column):
@@ -121,7 +123,7 @@ def _has_zone(column: pa.ChunkedArray, batch: Batch) -> bool:
     return mostly(column, f":.*{ZONED}") and pc.all(pc.match_substring_regex(column, rf"{ZONED[:-1]}\s*$")).as_py()
 
 
-def _utc(column: pa.ChunkedArray, batch: Batch, subject: Subject | None) -> pa.ChunkedArray:
+def _utc(column: pa.ChunkedArray, batch: ImportBatch, subject: RowInstruments | None) -> pa.ChunkedArray:
     """Return times in ns in UTC. Raises MissingOptionError if neither the options nor the file tell their zone."""
     written = times(column, "")
     if _has_zone(column, batch) or written.null_count == len(written):
@@ -136,7 +138,7 @@ def _utc(column: pa.ChunkedArray, batch: Batch, subject: Subject | None) -> pa.C
     return times(written.cast(pa.timestamp("ns")) if is_numeric(column) else column, zone)
 
 
-def _zone_shown(local: Ints, batch: Batch, subject: Subject | None) -> tuple[str, str]:
+def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None) -> tuple[str, str]:
     """Return the zone of local times, and the evidence for it. Raises MissingOptionError."""
     if batch.vendor.zone == SERVER:
         raise MissingOptionError(
@@ -157,7 +159,7 @@ def _zone_shown(local: Ints, batch: Batch, subject: Subject | None) -> tuple[str
     raise MissingOptionError("its times have no zone", "tz", "UTC, America/New_York, Europe/Berlin or another")
 
 
-def _zone_of_exchange(local: Ints, batch: Batch) -> str:
+def _zone_of_exchange(local: Ints, batch: ImportBatch) -> str:
     """Return the exchange's own zone or UTC, if the times fit its sessions in just one of them."""
     if not (calendar := shared_calendar(batch)):
         return ""
@@ -210,7 +212,7 @@ def _weekdays(at: Ints) -> Ints:
     return (at // NS_PER_DAY + 3) % 7  # 1970 began on a Thursday
 
 
-def bar_times(picked: Picked, written: pa.ChunkedArray, batch: Batch, subject: Subject) -> Picked:
+def bar_times(picked: Picked, written: pa.ChunkedArray, batch: ImportBatch, subject: RowInstruments) -> Picked:
     """Return the columns `occurred_at`, `observed_at`, `number` and `interval_ns` of imported bars.
 
     A bar occurs when it closes, and its `number` is its opening time. `written` has the times as the file states them,
@@ -235,7 +237,7 @@ def bar_times(picked: Picked, written: pa.ChunkedArray, batch: Batch, subject: S
     return columns | event_times(picked, batch, subject, pa.array(closed, mask=mask))
 
 
-def _interval(at: Ints, places: Ints, batch: Batch) -> int:
+def _interval(at: Ints, places: Ints, batch: ImportBatch) -> int:
     """Return the length of the bars: the one that was set, or the usual step between the times of an instrument."""
     order = np.lexsort((at, places))
     steps = np.diff(at[order])[np.diff(places[order]) == 0]
@@ -262,7 +264,7 @@ def _interval(at: Ints, places: Ints, batch: Batch) -> int:
     return step
 
 
-def _is_close(batch: Batch, words: tuple[str, str], *, is_shown: bool) -> bool:
+def _is_close(batch: ImportBatch, words: tuple[str, str], *, is_shown: bool) -> bool:
     """Return whether bars are dated by their end, as set or else as the file shows."""
     batch.used.add("time_is")
     if batch.settings.time_is != "auto":
@@ -275,14 +277,14 @@ def _is_close(batch: Batch, words: tuple[str, str], *, is_shown: bool) -> bool:
     return is_shown
 
 
-def _around(at: Ints, batch: Batch, *, is_close: bool) -> tuple[Ints, Ints]:
+def _around(at: Ints, batch: ImportBatch, *, is_close: bool) -> tuple[Ints, Ints]:
     interval_ns = batch.report.interval_ns
     if _is_close(batch, ("open", "close"), is_shown=is_close):
         at = -(-at // NS_PER_S) * NS_PER_S - interval_ns  # some end at 59.999
     return at, at + interval_ns
 
 
-def _end_sessions(at: Ints, batch: Batch) -> bool:
+def _end_sessions(at: Ints, batch: ImportBatch) -> bool:
     """Return whether times are those of closes: sessions begin one bar after a round time, and end at one.
 
     The times are in UTC, so the answer does not depend on the zone in which a file writes them.
@@ -302,7 +304,7 @@ def _end_sessions(at: Ints, batch: Batch) -> bool:
     return bool(by_chance < CHANCE and fitting.mean() > 0.8 and not is_taken)  # noqa: PLR2004
 
 
-def _days(picked: Picked, written: Ints, batch: Batch, subject: Subject) -> tuple[Ints, Ints]:
+def _days(picked: Picked, written: Ints, batch: ImportBatch, subject: RowInstruments) -> tuple[Ints, Ints]:
     """Return when bars of a day or longer open and close. All that concerns their local date and zone is here.
 
     A bar that has a date lasts for that day in UTC, which ends after every exchange's session. So does the bar of a
@@ -339,7 +341,7 @@ def _days_to_session(at: Ints, interval_ns: int) -> int | None:
     return 1 if is_eve and FRIDAY not in weekdays else None
 
 
-def _local_dates(column: pa.ChunkedArray, at: Ints, batch: Batch, subject: Subject) -> Ints:
+def _local_dates(column: pa.ChunkedArray, at: Ints, batch: ImportBatch, subject: RowInstruments) -> Ints:
     """Return the dates that moments stand for, by the file's own offsets or the exchange's clock; else the moments."""
     local = _as_written(column, at)
     offsets = local - at
@@ -371,7 +373,7 @@ def _as_written(column: pa.ChunkedArray, at: Ints) -> Ints:
     return local if len(local) == len(at) else at
 
 
-def _periods(dates: Ints, batch: Batch, *, may_begin_friday: bool) -> tuple[Ints, Ints]:
+def _periods(dates: Ints, batch: ImportBatch, *, may_begin_friday: bool) -> tuple[Ints, Ints]:
     """Return when weeks and months open and close, given their first or their last trading day.
 
     Weeks that are all dated Friday may begin then, if they are a coin's or Yahoo's.

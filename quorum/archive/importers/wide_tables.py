@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Floats
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_names import OHLC, SYNONYMS, plain
 from quorum.archive.importers.column_types import mostly, strings
 from quorum.archive.importers.numbers import is_blank, numbers
@@ -93,7 +93,7 @@ def symbol_columns(table: pa.Table, time: str) -> list[str]:
     return [] if any(mostly(column, r"[^\W\d]{2}|:") for column in filled) else names
 
 
-def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int, batch: Batch) -> pa.Table:
+def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int, batch: ImportBatch) -> pa.Table:
     """Reshape a table with one column of closes per symbol into one row per symbol and time.
 
     `time` names the column of times. Raises ArchiveError if the values do not look like prices.

@@ -71,7 +71,7 @@ _REMARK = re.compile(r"(?!.*(\d:\d\d|\d[-/.年년] ?\d+[-/.月월]|(19|20)\d\d))
 _NAMED_ZONE = re.compile(rf"\b(?:America|Asia|Europe|Australia|Africa|US)/\w+|(?<![A-Za-z])(?:{'|'.join(ZONES)})\b")
 
 
-class Written(NamedTuple):
+class ParsedTime(NamedTuple):
     """The parts of a date and time that were parsed from one cell of text."""
 
     date: tuple[str, ...] = ()
@@ -81,7 +81,7 @@ class Written(NamedTuple):
     """An offset such as `-0500`, a name such as `Asia/Tokyo`, or empty."""
 
 
-def read_time(text: str, form: str = "") -> Written:
+def read_time(text: str, form: str = "") -> ParsedTime:
     """Return the parts of a time. `form` is a format in strptime codes, which is tried first."""
     if "%y" in form.lower():
         with suppress(ValueError, re.error):
@@ -93,14 +93,14 @@ def read_time(text: str, form: str = "") -> Written:
         )
     zone = ZONES.get(named[0], named[0]) if (named := _NAMED_ZONE.search(text)) else ""
     if not (clock := _CLOCK.search(text)):
-        return Written(_date(text), None, zone)
+        return ParsedTime(_date(text), None, zone)
     hour, minute, second = (int(part or 0) for part in clock.groups()[:3])
     if hour > 24 or minute > 59 or second > 60:  # noqa: PLR2004
-        return Written()
+        return ParsedTime()
     if (half := _HALF.search(text)) and hour <= 12:  # noqa: PLR2004
         hour = hour % 12 + (12 if half[1] else 0)
     before, after = text[: clock.start()], text[clock.end() :]
-    return Written(
+    return ParsedTime(
         _date(f"{before} {after}") or (_date(before) if _REMARK.match(after) else ()),
         hour * NS_PER_HOUR + minute * NS_PER_MIN + second * NS_PER_S + int((clock[4] or "").ljust(9, "0")),
         f"{clock[5]}{clock[6]:0>2}{clock[7] or '00'}" if clock[5] else zone,

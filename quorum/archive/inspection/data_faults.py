@@ -27,7 +27,7 @@ from quorum.archive.instruments.catalog import read_catalog
 from quorum.archive.instruments.definition import value_of
 from quorum.archive.instruments.trading_hours import bars_between
 from quorum.archive.layout import MARKET_KINDS, by_value
-from quorum.archive.reader.files import Series, SourceFile, read_columns, read_series
+from quorum.archive.reader.files import SeriesFiles, SourceFile, read_columns, read_series
 from quorum.archive.reader.locate import LAKE, archive_files
 from quorum.archive.yearly_files import SHARED
 from quorum.connectors.external_data import printable, try_decode, utc
@@ -36,7 +36,7 @@ from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError
 
-Part = tuple[Series, pa.Table]
+Part = tuple[SeriesFiles, pa.Table]
 Source = tuple[str, pa.Table]
 """The name of a source, and its rows of one series."""
 
@@ -108,7 +108,7 @@ class Overlap(msgspec.Struct, kw_only=True):
 
 
 @dataclass
-class Found:
+class DataFaults:
     """All problems that a check of an archive's data has found."""
 
     series: list[SeriesFound] = field(default_factory=list)
@@ -127,9 +127,9 @@ class Found:
         return bool(self.files) or is_holed or is_wrong
 
 
-def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
+def check_archive(store: Store, progress: Progress = lambda _: None) -> DataFaults:
     """Check all files of an archive or a lake. Raises ArchiveError if it is neither, and StoreError on a failure."""
-    found = Found()
+    found = DataFaults()
     names, definitions = source_names(store), read_catalog(store).definitions
     by_key: dict[tuple[str, str], list[SourceFile]] = defaultdict(list)
     shares: dict[str, int] = {}
@@ -169,7 +169,7 @@ def source_names(store: Store) -> dict[tuple[str, str], str]:
     return names
 
 
-def _keys(file: SourceFile, found: Found) -> list[str]:
+def _keys(file: SourceFile, found: DataFaults) -> list[str]:
     """Return the keys in a file, and note errors that concern the whole file."""
     name = f"{LAKE}/{file.name}" if file.of_lake else file.name
     try:
@@ -188,9 +188,9 @@ def _keys(file: SourceFile, found: Found) -> list[str]:
 
 def _read(
     key: str, files: Iterable[SourceFile], shared: dict[str, dict[str, list[Part]]]
-) -> dict[Series, dict[str, pa.Table]]:
+) -> dict[SeriesFiles, dict[str, pa.Table]]:
     """Return the rows of a key by series and source, sorted by time. `shared` keeps the files that all keys need."""
-    parts: dict[Series, dict[str, list[pa.Table]]] = defaultdict(lambda: defaultdict(list))
+    parts: dict[SeriesFiles, dict[str, list[pa.Table]]] = defaultdict(lambda: defaultdict(list))
     for file in files:
         columns = (*TIMES, *PRICED.get(file.kind, ["id"]))
         if file.source != SHARED:
@@ -256,7 +256,7 @@ def _pairs(kind: str, sources: list[Source]) -> Iterator[tuple[Source, Source]]:
             yield sources[one], sources[other]
 
 
-def _overlap(series: Series, *sources: Source) -> Overlap | None:
+def _overlap(series: SeriesFiles, *sources: Source) -> Overlap | None:
     """Compare rows with the same id: price and time for market data, only time for texts."""
     names, tables = zip(*sources, strict=True)
     _, *rows = np.intersect1d(*(table[_id(series.kind)].to_numpy() for table in tables), return_indices=True)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from quorum.archive.instruments.sample import COLUMNS, Sample, excerpt, samples
+from quorum.archive.instruments.sample import COLUMNS, DataSample, excerpt, samples
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.archive.reader.files import SourceFile, read_columns
 from quorum.archive.reader.locate import archive_files
@@ -24,7 +24,7 @@ FILES = 400
 class Inventory(NamedTuple):
     """Content of an archive."""
 
-    markets: dict[str, Sample]
+    markets: dict[str, DataSample]
     text_keys: tuple[str, ...]
     """Keys of its tweets and news."""
 

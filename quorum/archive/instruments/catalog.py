@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.archive.instruments.definition import Definition
+from quorum.archive.instruments.definition import InstrumentDefinition
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.schemas.codec import UNREADABLE
@@ -21,7 +21,7 @@ KEY = f"{FOLDER}/catalog.json"
 class Catalog(msgspec.Struct):
     """What has been imported into an archive."""
 
-    definitions: dict[str, Definition] = {}
+    definitions: dict[str, InstrumentDefinition] = {}
     """By the instrument's id."""
     extras: dict[str, set[str]] = {}
     """The kinds of data other than prices, such as `funding` and `news`, by the key under which they are stored."""

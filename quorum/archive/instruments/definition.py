@@ -36,7 +36,7 @@ _DESCRIPTIVE = ("exchange", "time_zone", "prices")
 """Facts that are no settings of a book."""
 
 
-class Fact(msgspec.Struct, frozen=True, array_like=True):
+class InstrumentFact(msgspec.Struct, frozen=True, array_like=True):
     """One property of an instrument, such as its currency, with its origin: stated by the user, read or assumed."""
 
     value: str
@@ -45,33 +45,33 @@ class Fact(msgspec.Struct, frozen=True, array_like=True):
     reason: str = ""
     """The evidence, such as `the suffix .T`."""
 
-    def implying(self, value: str, reason: str = "") -> Fact:
-        """Return a `Fact` with a `value` that is derived from this one.
+    def implying(self, value: str, reason: str = "") -> InstrumentFact:
+        """Return a `InstrumentFact` with a `value` that is derived from this one.
 
         If this one is only assumed, so is the result.
         """
-        return Fact(value, "assumed" if self.origin == "assumed" else "source", reason or self.reason)
+        return InstrumentFact(value, "assumed" if self.origin == "assumed" else "source", reason or self.reason)
 
 
-Facts: TypeAlias = dict[str, Fact]
+Facts: TypeAlias = dict[str, InstrumentFact]
 
 
 def read(reason: str, **values: str) -> Facts:
     """Wrap values as instrument facts that were read from the data source. Empty values are left out."""
-    return {name: Fact(value, "source", reason) for name, value in values.items() if value}
+    return {name: InstrumentFact(value, "source", reason) for name, value in values.items() if value}
 
 
 def assumed(reason: str, **values: str) -> Facts:
     """Wrap values as instrument facts that are only assumed. Empty values are left out."""
-    return {name: Fact(value, "assumed", reason) for name, value in values.items() if value}
+    return {name: InstrumentFact(value, "assumed", reason) for name, value in values.items() if value}
 
 
-def strongest(*candidates: Mapping[str, Fact]) -> Facts:
+def strongest(*candidates: Mapping[str, InstrumentFact]) -> Facts:
     """Merge sets of facts about an instrument, taking each fact from its most reliable origin.
 
     In a tie, the first wins.
     """
-    rank, best = get_args(Origin).index, dict[str, Fact]()
+    rank, best = get_args(Origin).index, dict[str, InstrumentFact]()
     for facts in candidates:
         for name, fact in facts.items():
             if name not in best or rank(fact.origin) > rank(best[name].origin):
@@ -79,12 +79,12 @@ def strongest(*candidates: Mapping[str, Fact]) -> Facts:
     return best
 
 
-def value_of(facts: Mapping[str, Fact], name: str) -> str:
+def value_of(facts: Mapping[str, InstrumentFact], name: str) -> str:
     """Return the value of a fact, or an empty string if it has none."""
     return facts[name].value if name in facts and facts[name].value != NONE else ""
 
 
-class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class InstrumentDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What an archive knows about an instrument."""
 
     facts: Facts

@@ -9,9 +9,9 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive.instruments.catalog import Catalog
-from quorum.archive.instruments.definition import Definition, Facts, read, strongest, value_of
+from quorum.archive.instruments.definition import Facts, InstrumentDefinition, read, strongest, value_of
 from quorum.archive.instruments.resolve import Offsets, extended, resolve
-from quorum.archive.instruments.sample import Sample, excerpt, samples
+from quorum.archive.instruments.sample import DataSample, excerpt, samples
 from quorum.archive.instruments.stated import stated_facts
 
 _FUNDED = read("it has funding rates", kind="perpetual")
@@ -25,7 +25,7 @@ class Clues(NamedTuple):
     offsets: Offsets = ()
 
 
-class Evidence:
+class ImportEvidence:
     """Collects what all files of one import reveal about their instruments, to define those in the
     archive's catalog.
     """
@@ -53,7 +53,7 @@ class Evidence:
         """Note that the instruments in `keys` have data of a type other than prices, such as `funding`."""
         self._extras.update((key, kind) for key in keys)
 
-    def enter(self, catalog: Catalog) -> dict[str, Definition]:
+    def enter(self, catalog: Catalog) -> dict[str, InstrumentDefinition]:
         """Write the findings into a catalog.
 
         Return the definitions of the instruments that got prices or funding rates.
@@ -69,7 +69,7 @@ class Evidence:
         known.update(found)
         return dict(sorted(found.items()))
 
-    def _defined(self, key: str, sample: Sample, old: Definition | None) -> Definition:
+    def _defined(self, key: str, sample: DataSample, old: InstrumentDefinition | None) -> InstrumentDefinition:
         clues = self._clues[key]
         earlier = {name: fact for name, fact in old.told.items() if name not in self._restated} if old else {}
         told = strongest(self._stated, clues.facts, earlier)
@@ -79,7 +79,7 @@ class Evidence:
         return extended(old, sample) or new
 
 
-def _agree(told: Facts, definition: Definition) -> bool:
+def _agree(told: Facts, definition: InstrumentDefinition) -> bool:
     """Return whether sources tell nothing that would change a definition's settings."""
     known = definition.facts | definition.told
     return all(value_of(told, name) == value_of(known, name) for name in told.keys() - {"prices"})

@@ -11,11 +11,20 @@ from itertools import chain, tee
 from msgspec.structs import replace
 
 from quorum.archive.instruments import trading_hours
-from quorum.archive.instruments.definition import FACTS, NONE, Definition, Facts, assumed, read, strongest, value_of
+from quorum.archive.instruments.definition import (
+    FACTS,
+    NONE,
+    Facts,
+    InstrumentDefinition,
+    assumed,
+    read,
+    strongest,
+    value_of,
+)
 from quorum.archive.instruments.exchanges import BY_NAME, SEVERAL_CURRENCIES, STOCK_EXCHANGES, stock_rules
 from quorum.archive.instruments.futures import AMBIGUOUS, CONTRACTS, root_by_title, root_of
 from quorum.archive.instruments.names import METALS, SPOT_COIN, kind_at, listing, of_instrument
-from quorum.archive.instruments.sample import Sample
+from quorum.archive.instruments.sample import DataSample
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.currencies import DOLLARS, SUBUNITS
 
@@ -38,7 +47,9 @@ _TICKERS = {
 """Exchanges by the form of their tickers."""
 
 
-def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "", offsets: Offsets = ()) -> Definition:
+def resolve(
+    key: str, told: Facts, sample: DataSample | None = None, symbol: str = "", offsets: Offsets = ()
+) -> InstrumentDefinition:
     """Define an instrument. Each step adds only the facts that are still missing.
 
     Args:
@@ -63,7 +74,7 @@ def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "
     facts = (
         _defaults(facts) | _lot(facts, ticker, sample) | facts | hours | _tick(facts, sample) | _volume(facts, sample)
     )
-    return Definition(
+    return InstrumentDefinition(
         facts={name: facts[name] for name in FACTS if name in facts},
         told=told | {name: fact for name, fact in facts.items() if name == "exchange" and fact.reason == SAME_HOLIDAYS},
         extra_days=extra_days,
@@ -72,7 +83,7 @@ def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "
     )
 
 
-def extended(definition: Definition, sample: Sample) -> Definition | None:
+def extended(definition: InstrumentDefinition, sample: DataSample) -> InstrumentDefinition | None:
     """Update an instrument's definition for newly imported data, or return None if it must be inferred anew from that.
 
     Later and coarser bars change the definition only where they contradict it, so earlier results stay the same.
@@ -105,7 +116,7 @@ def _is_crypto(facts: Facts) -> bool:
     return kind in ("crypto", "perpetual") or has_expiry or value_of(facts, "currency") in DOLLARS - {"USD"}
 
 
-def _kind(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
+def _kind(facts: Facts, ticker: str, sample: DataSample | None) -> Facts:
     usual = kind_at(exchange) if _is_known(facts, "exchange") and (exchange := value_of(facts, "exchange")) else ""
     if _is_known(facts, "kind") or ("kind" in facts and usual != "future"):
         return {}
@@ -120,7 +131,7 @@ def _kind(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
     return assumed("nothing shows another", kind="stock")
 
 
-def _trades_like_future(sample: Sample, tick: float) -> bool:
+def _trades_like_future(sample: DataSample, tick: float) -> bool:
     """Return whether prices move in a contract's ticks and not in cents, or at nearly every hour of the day."""
     hours = set((sample.times % NS_PER_DAY // NS_PER_HOUR).tolist())
     return sample.is_on_grid(tick, FLOAT32_ERROR) and (tick > 0.01 or len(hours) > 20)  # noqa: PLR2004
@@ -144,7 +155,7 @@ def _is_abroad(facts: Facts, exchange: str) -> bool:
     return _is_known(facts, "exchange") and (own is None or own.currency != BY_NAME[exchange].currency)
 
 
-def _exchange(facts: Facts, ticker: str, sample: Sample, offsets: Offsets) -> Facts:
+def _exchange(facts: Facts, ticker: str, sample: DataSample, offsets: Offsets) -> Facts:
     """Return the exchange of a stock or an index whose source names none.
 
     If the data fits exchanges with different currencies equally well, only a calendar is assumed.
@@ -200,7 +211,7 @@ def _of_exchange(facts: Facts, ticker: str) -> Facts:
     return found
 
 
-def _price_limits(facts: Facts, sample: Sample | None) -> Facts:
+def _price_limits(facts: Facts, sample: DataSample | None) -> Facts:
     """Leave out the narrow limits that only some stocks have, unless the data would show a whole day at one price.
 
     In closes and intraday prices, an ordinary move of that size would pass for a lock.
@@ -213,7 +224,7 @@ def _price_limits(facts: Facts, sample: Sample | None) -> Facts:
     return {"price_limits_pct": fact.implying(",".join(wide) or NONE)}
 
 
-def _hours(facts: Facts, sample: Sample | None) -> tuple[Facts, tuple[str, ...]]:
+def _hours(facts: Facts, sample: DataSample | None) -> tuple[Facts, tuple[str, ...]]:
     """Return the time zone and the dates that the calendar lacks. A calendar that would hide prices is taken back."""
     calendar = value_of(facts, "calendar")
     if not calendar:
@@ -225,7 +236,7 @@ def _hours(facts: Facts, sample: Sample | None) -> tuple[Facts, tuple[str, ...]]
     return found | (_unless_ticks_differ(facts, sample) if sample else {}), extra_days or ()
 
 
-def _unless_ticks_differ(facts: Facts, sample: Sample) -> Facts:
+def _unless_ticks_differ(facts: Facts, sample: DataSample) -> Facts:
     """Take back a calendar that was assumed from the dates of bars, if most ticks lie outside its sessions."""
     calendar = value_of(facts, "calendar")
     if not (calendar and len(sample.tick_times)) or _is_known(facts, "calendar"):
@@ -243,7 +254,7 @@ def _defaults(facts: Facts) -> Facts:
     )
 
 
-def _lot(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
+def _lot(facts: Facts, ticker: str, sample: DataSample | None) -> Facts:
     """Return the lot by the kind of instrument. It does not depend on the level of prices, which has no fixed unit."""
     kind = facts["kind"].value
     if kind == "stock" and sample and sample.fall > REVERSE_SPLITS:
@@ -256,7 +267,7 @@ def _lot(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
     return assumed("fractions can be traded", lot_size=FRACTION)
 
 
-def _tick(facts: Facts, sample: Sample | None) -> Facts:
+def _tick(facts: Facts, sample: DataSample | None) -> Facts:
     """Take back a source's tick if the prices are not on it, because every fill would be rounded against the book.
 
     They may be adjusted, from a time of finer ticks, or 32-bit floats such as Yahoo's 60.290001.
@@ -270,7 +281,7 @@ def _tick(facts: Facts, sample: Sample | None) -> Facts:
 _NO_VOLUME = read("the data has none", volume=NONE)
 
 
-def _volume(facts: Facts, sample: Sample | None) -> Facts:
+def _volume(facts: Facts, sample: DataSample | None) -> Facts:
     kind = facts["kind"]
     if sample and not sample.has_volume and not _is_stated(facts, "volume"):
         return _NO_VOLUME

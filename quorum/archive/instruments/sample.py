@@ -30,7 +30,7 @@ THINNING = 23
 
 
 @dataclass(frozen=True)
-class Sample:
+class DataSample:
     """The data from which an instrument's definition is inferred: its shortest bars or else its ticks, oldest first."""
 
     interval_ns: int
@@ -105,7 +105,7 @@ def excerpt(kind: str, table: pa.Table) -> pa.Table:
     return pa.table(columns, ["key", "interval_ns", "time", "price", "size", "has_range"])
 
 
-def samples(excerpts: Sequence[pa.Table]) -> dict[str, Sample]:
+def samples(excerpts: Sequence[pa.Table]) -> dict[str, DataSample]:
     """Group excerpts of market data into one sample per instrument, from which its hours and tick size are inferred."""
     parts: dict[str, list[pa.Table]] = {}
     for table in excerpts:
@@ -114,11 +114,11 @@ def samples(excerpts: Sequence[pa.Table]) -> dict[str, Sample]:
     return {key: _sample(pa.concat_tables(tables)) for key, tables in parts.items()}
 
 
-def _sample(rows: pa.Table) -> Sample:
+def _sample(rows: pa.Table) -> DataSample:
     lengths, times, prices, sizes, has_range = (column.to_numpy() for column in rows.columns[1:])
     if (lengths == lengths[0]).all() and (times[1:] >= times[:-1]).all():  # as from one file, which needs no copy
-        return Sample(int(lengths[0]), times, prices, sizes, has_range, times[lengths == 0])
+        return DataSample(int(lengths[0]), times, prices, sizes, has_range, times[lengths == 0])
     interval_ns = int(lengths[lengths > 0].min()) if lengths.any() else 0
     own = np.flatnonzero(lengths == interval_ns)
     own = own[times[own].argsort(kind="stable")]
-    return Sample(interval_ns, times[own], prices[own], sizes[own], has_range[own], times[lengths == 0])
+    return DataSample(interval_ns, times[own], prices[own], sizes[own], has_range[own], times[lengths == 0])

@@ -7,7 +7,7 @@ from difflib import get_close_matches
 
 import msgspec
 
-from quorum.archive.instruments.definition import FACTS, KINDS, NONE, Definition, Fact, Facts
+from quorum.archive.instruments.definition import FACTS, KINDS, NONE, Facts, InstrumentDefinition, InstrumentFact
 from quorum.archive.instruments.exchanges import BY_NAME, CRYPTO_EXCHANGES
 from quorum.archive.instruments.names import of_exchange
 from quorum.connectors.external_data import printable
@@ -43,7 +43,9 @@ def stated_facts(values: Mapping[str, str]) -> Facts:
             )
         if name not in FACTS:
             raise ArchiveError(f"--define {printable(name)}: no such fact; {_choose(name, FACTS)}")
-    return {name: Fact(_checked(name, value), "stated", "--define") for name, value in values.items() if value}
+    return {
+        name: InstrumentFact(_checked(name, value), "stated", "--define") for name, value in values.items() if value
+    }
 
 
 def _checked(name: str, value: str) -> str:
@@ -61,7 +63,11 @@ def _checked(name: str, value: str) -> str:
     if name == "currency" and value not in (NONE, *SUBUNITS):
         value = value.upper()
     try:
-        bounded(msgspec.convert(Definition(facts={name: Fact(value, "stated")}).settings({"id": "any"}), Instrument))
+        bounded(
+            msgspec.convert(
+                InstrumentDefinition(facts={name: InstrumentFact(value, "stated")}).settings({"id": "any"}), Instrument
+            )
+        )
     except (ValueError, ArithmeticError, msgspec.ValidationError):
         raise ArchiveError(f"{option}: write {_FORMS.get(name, 'a positive number, such as 0.25')}") from None
     return value

@@ -12,7 +12,7 @@ import numpy as np
 from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.instruments.definition import NONE
 from quorum.archive.instruments.exchanges import BY_NAME, STOCK_EXCHANGES
-from quorum.archive.instruments.sample import Sample
+from quorum.archive.instruments.sample import DataSample
 from quorum.connectors.files.calendars import ALWAYS, names, stored
 from quorum.market.calendar import SATURDAY, calendar_of, local_sessions, weekday_of
 from quorum.schemas.base import NS_PER_DAY
@@ -63,12 +63,12 @@ def bars_between(calendar: str, times: Ints, interval_ns: int) -> Ints:
     return counts
 
 
-def fits(calendar: str, sample: Sample) -> bool:
+def fits(calendar: str, sample: DataSample) -> bool:
     """Return whether nearly all prices lie in a calendar's sessions."""
     return share_outside(calendar, sample.traded_at, sample.interval_ns) <= MOST_OUTSIDE
 
 
-def extra_days(calendar: str, sample: Sample) -> tuple[str, ...] | None:
+def extra_days(calendar: str, sample: DataSample) -> tuple[str, ...] | None:
     """Return the dates with prices that a calendar lists as closed, or None if the calendar does not fit the data at
     all.
 
@@ -84,7 +84,7 @@ def extra_days(calendar: str, sample: Sample) -> tuple[str, ...] | None:
     return tuple(extra.astype("datetime64[D]").astype(str).tolist())
 
 
-def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
+def with_same_holidays(sample: DataSample, exchanges: Iterable[str]) -> str:
     """Return the exchange whose holidays best match the days on which a sample has no trades.
 
     The result is empty if the sample is too short, has no holidays, or differs from each on 1 % of its days or more.
@@ -107,7 +107,7 @@ def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
     return best
 
 
-def best_fitting(sample: Sample, exchanges: Iterable[str]) -> list[str]:
+def best_fitting(sample: DataSample, exchanges: Iterable[str]) -> list[str]:
     """Return the exchanges whose sessions contain the sample's prices and that have the fewest trading days without
     data.
     """

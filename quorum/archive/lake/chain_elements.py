@@ -24,7 +24,7 @@ class File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     rows: int
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class SegmentManifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Describes one archived segment of a Kafka partition: its offsets [first, next), and the files that hold them."""
 
     v: int = 1
@@ -75,7 +75,7 @@ class Merge(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return [self.into, *(file.name for file in self.replaced)]
 
 
-class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SegmentPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The Kafka offset at which the segment being archived will end, saved so that a restart writes the
     same segment.
     """
@@ -83,7 +83,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     next: int
 
 
-class Head(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ChainHead(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Pointer to the newest manifest."""
 
     manifest: str

@@ -8,7 +8,16 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
 
-from quorum.archive.lake.chain_elements import Compaction, File, Head, Manifest, Merge, Plan, digest_of, read_link
+from quorum.archive.lake.chain_elements import (
+    ChainHead,
+    Compaction,
+    File,
+    Merge,
+    SegmentManifest,
+    SegmentPlan,
+    digest_of,
+    read_link,
+)
 from quorum.archive.lake.layout import chain_folder, compactions_folder
 from quorum.connectors.store.protocol import Store, get_all
 from quorum.schemas.codec import encode
@@ -19,7 +28,7 @@ READINGS = 3
 _LINK = re.compile(r"\d{20}\.(json|plan)")
 
 
-class Fault(NamedTuple):
+class LakeFault(NamedTuple):
     """An error in a lake, and the segment that it affects."""
 
     segment: str
@@ -31,10 +40,10 @@ class Fault(NamedTuple):
 
 
 @dataclass
-class Link:
+class ManifestLink:
     """One link of a partition's hash chain: a manifest, and the SHA-256 of its stored bytes."""
 
-    manifest: Manifest
+    manifest: SegmentManifest
     sha256: str
 
     @property
@@ -48,7 +57,7 @@ class Partition:
 
     topic: str
     partition: int
-    links: list[Link] = field(default_factory=list)
+    links: list[ManifestLink] = field(default_factory=list)
     files: dict[str, tuple[File, str]] = field(default_factory=dict)
     """Files that must exist, each with the segment or segments whose rows it contains."""
     planned_merges: dict[str, Merge] = field(default_factory=dict)
@@ -74,7 +83,7 @@ class Partition:
         self.merges, self.merge_sha256 = self.merges + 1, sha256
 
 
-def segment_of(manifest: Manifest) -> str:
+def segment_of(manifest: SegmentManifest) -> str:
     """Return the display name of a segment."""
     return f"{manifest.topic}/{manifest.partition} [{manifest.first:,}, {manifest.next:,})"
 
@@ -98,14 +107,14 @@ def partitions_of(store: Store, topics: Iterable[str] = ()) -> list[tuple[str, i
 
 def read_partition(store: Store, topic: str, partition: int) -> Partition:
     """Read the manifests of one archived Kafka partition. Raises StoreError if their hash chain has any fault."""
-    faults: list[Fault] = []
+    faults: list[LakeFault] = []
     found = read_settled(store, topic, partition, faults)
     if faults:
         raise StoreError(f"{store.where}: {faults[0]}; run `quorum ops lake verify`")
     return found
 
 
-def read_settled(store: Store, topic: str, partition: int, faults: list[Fault]) -> Partition:
+def read_settled(store: Store, topic: str, partition: int, faults: list[LakeFault]) -> Partition:
     """Read an archived partition's manifests, and append any inconsistencies to `faults`.
 
     An archiver or a merge may be writing at the same time, so a reading that is inconsistent or outdated is repeated.
@@ -113,7 +122,7 @@ def read_settled(store: Store, topic: str, partition: int, faults: list[Fault]) 
     return _settled(store, _Reader(store, topic, partition), faults)
 
 
-def read_together(store: Store, partitions: Iterable[tuple[str, int]], faults: list[Fault]) -> list[Partition]:
+def read_together(store: Store, partitions: Iterable[tuple[str, int]], faults: list[LakeFault]) -> list[Partition]:
     """Read several partitions as `read_settled` does, but list all of them first.
 
     They then end at about the same moment, however long their manifests take to read.
@@ -122,7 +131,7 @@ def read_together(store: Store, partitions: Iterable[tuple[str, int]], faults: l
     return [_settled(store, reader, faults) for reader in readers]
 
 
-def _settled(store: Store, reader: _Reader, faults: list[Fault]) -> Partition:
+def _settled(store: Store, reader: _Reader, faults: list[LakeFault]) -> Partition:
     readings = 0
     while True:
         chain = reader.read()
@@ -140,7 +149,7 @@ class _Reader:
     def __init__(self, store: Store, topic: str, partition: int) -> None:
         """List the chain, and get its plans and its head at once: every commit changes them, but no manifest."""
         self._store = store
-        self.faults: list[Fault] = []
+        self.faults: list[LakeFault] = []
         self.is_outdated = False
         """Whether a listed plan has disappeared: it was carried out during this reading, which may have missed its
         result.
@@ -171,7 +180,7 @@ class _Reader:
         return [key for key in self._keys if key.endswith(ending) and not key.startswith(self._merges)]
 
     def _add_fault(self, reason: str, segment: str = "") -> None:
-        self.faults.append(Fault(segment or self._found.name, reason))
+        self.faults.append(LakeFault(segment or self._found.name, reason))
 
     def _check_name(self, key: str) -> None:
         name = key.removeprefix(self._merges).removeprefix(self._folder)
@@ -181,7 +190,7 @@ class _Reader:
     def _read_manifest(self, key: str, data: bytes) -> None:
         segment = f"{self._found.name} [{int(key[-25:-5]):,}, …)" if key[-25:-5].isdecimal() else self._found.name
         try:
-            manifest = read_link(self._store, key, data, Manifest)
+            manifest = read_link(self._store, key, data, SegmentManifest)
         except StoreError as error:
             self._add_fault(f"its manifest is damaged: {error}", segment)
             return
@@ -191,9 +200,9 @@ class _Reader:
         if identity != (self._found.topic, self._found.partition, key):
             self._add_fault(f"its manifest {key} belongs to {segment_of(manifest)}", segment)
             return
-        self._found.links.append(Link(manifest, digest_of(data)))
+        self._found.links.append(ManifestLink(manifest, digest_of(data)))
 
-    def _check_link(self, before: Link | None, link: Link) -> None:
+    def _check_link(self, before: ManifestLink | None, link: ManifestLink) -> None:
         manifest = link.manifest
         if manifest.next <= manifest.first or not 0 <= manifest.rows <= manifest.next - manifest.first:
             self._add_fault("its offsets and row count contradict each other", link.segment)
@@ -217,14 +226,14 @@ class _Reader:
         for key, plan in self._plans.items():
             first = int(key[-25:-5]) if key[-25:-5].isdecimal() else -1
             self.is_outdated |= plan is None
-            self._decoded(key, plan or b"", Plan)
+            self._decoded(key, plan or b"", SegmentPlan)
             if first in starts:  # left by a crash after the manifest was written; no longer needed
                 is_committing |= first == starts[-1]
             elif not links or first == links[-1].manifest.next:
                 self._found.planned.add(first)
             else:
                 self._add_fault(f"{key} plans a segment that does not follow the end of the chain")
-        head = None if self._head is None else self._decoded(f"{self._folder}head", self._head, Head)
+        head = None if self._head is None else self._decoded(f"{self._folder}head", self._head, ChainHead)
         allowed = [_head_of(self._folder, links[-1:])]
         if is_committing:
             allowed.append(_head_of(self._folder, links[-2:-1]))
@@ -233,7 +242,7 @@ class _Reader:
         if head not in allowed and (links or head is not None):
             self._report_head_mismatch(head)
 
-    def _report_head_mismatch(self, head: Head | None) -> None:
+    def _report_head_mismatch(self, head: ChainHead | None) -> None:
         links = self._found.links
         if head is None:
             self._add_fault("the head of the chain is missing", links[-1].segment)
@@ -248,7 +257,7 @@ class _Reader:
         else:
             self._add_fault(f"comes after the head of the chain, which names {head_link.segment}", links[-1].segment)
 
-    def _decoded(self, key: str, data: bytes, kind: type[Plan | Head]) -> Head | None:
+    def _decoded(self, key: str, data: bytes, kind: type[SegmentPlan | ChainHead]) -> ChainHead | None:
         try:
             found = read_link(self._store, key, data, kind)
         except StoreError as error:
@@ -256,7 +265,7 @@ class _Reader:
             return None
         if data != encode(found):
             self._add_fault(f"{key} is not in the archiver's format")
-        return found if isinstance(found, Head) else None
+        return found if isinstance(found, ChainHead) else None
 
     def _check_merges(self, keys: Sequence[str]) -> None:
         """Check the merges: each must replace files that existed, and its result takes their place."""
@@ -286,5 +295,5 @@ class _Reader:
         chain.add_merge(compaction, digest_of(data))
 
 
-def _head_of(folder: str, links: Sequence[Link]) -> Head | None:
-    return Head(f"{folder}{links[0].manifest.first:020d}.json", links[0].sha256) if links else None
+def _head_of(folder: str, links: Sequence[ManifestLink]) -> ChainHead | None:
+    return ChainHead(f"{folder}{links[0].manifest.first:020d}.json", links[0].sha256) if links else None

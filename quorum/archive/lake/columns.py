@@ -110,7 +110,7 @@ class EventColumns(NamedTuple):
     """Whether each event can be restored exactly from the columns."""
 
 
-class Form(NamedTuple):
+class StoredForm(NamedTuple):
     """How events of one type are stored in the lake: their schema, and the conversions to columns and back."""
 
     kind: str
@@ -121,7 +121,7 @@ class Form(NamedTuple):
     """Converts columns to the records of their events."""
 
 
-def form_of(kind: str) -> Form | None:
+def form_of(kind: str) -> StoredForm | None:
     """Return how a kind of event is converted to Parquet columns and back, or None if it is stored as encoded JSON."""
     return _FORMS.get(kind)
 
@@ -217,10 +217,10 @@ _MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] =
     "bars": (lambda bar: _bar_mark(bar.interval_ns), lambda bars: of_events(bar_events(bars))),
 }
 _FORMS = {
-    kind: Form(kind, with_depth(SCHEMAS[kind]), partial(_market_columns, kind, mark), to_records)
+    kind: StoredForm(kind, with_depth(SCHEMAS[kind]), partial(_market_columns, kind, mark), to_records)
     for kind, (mark, to_records) in _MARKET.items()
 } | {
-    kind: Form(kind, SCHEMAS[kind], partial(_flat_columns, kind), partial(_of_flat, kind, event))
+    kind: StoredForm(kind, SCHEMAS[kind], partial(_flat_columns, kind), partial(_of_flat, kind, event))
     for kind, event in _FLAT.items()
 }
 _KINDS: dict[type[Event], str] = {TradeTicked: "trades", QuoteTicked: "quotes", BarClosed: "bars"}

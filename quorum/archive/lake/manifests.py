@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from quorum.archive.lake.chain_elements import Head, Manifest, Plan, digest_of, file_of, read_link
+from quorum.archive.lake.chain_elements import ChainHead, SegmentManifest, SegmentPlan, digest_of, file_of, read_link
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.kafka_record import KafkaRecord, table_sha256s
 from quorum.archive.lake.layout import chain_folder, raw_records, raw_table
@@ -22,14 +22,14 @@ from quorum.schemas.errors import StoreError
 _RIVAL = "another archiver writes to this lake; stop one of them"
 
 
-class Chain:
+class ManifestChain:
     """Appends archived segments of one Kafka partition to its hash chain of manifests, one at a time."""
 
     def __init__(self, store: Store, topic: str, partition: int) -> None:
         """Reads nothing yet."""
         self._store, self._topic, self._partition = store, topic, partition
         self._folder = chain_folder(topic, partition)
-        self._newest: Manifest | None = None
+        self._newest: SegmentManifest | None = None
         self.previous = ""
         """SHA-256 of the newest manifest; empty if there is none."""
 
@@ -59,7 +59,7 @@ class Chain:
         data = self._store.get(head_key)
         newest = ""
         if data is not None:
-            head = read_link(self._store, head_key, data, Head)
+            head = read_link(self._store, head_key, data, ChainHead)
             newest = head.manifest
             self._read_manifest(newest, head.sha256)
         keys = [listed.key for listed in self._store.list(self._folder, newest)]
@@ -78,17 +78,17 @@ class Chain:
         has been committed in the meantime.
         """
         plan_key = self._key(first, "plan")
-        if not self._store.create(plan_key, encode(Plan(next_))):
+        if not self._store.create(plan_key, encode(SegmentPlan(next_))):
             data = self._store.get(plan_key)
             if data is None:  # removed between the two calls: the segment was committed
                 raise StoreError(f"{self._store.where}/{plan_key}: was removed; {_RIVAL}")
-            next_ = read_link(self._store, plan_key, data, Plan).next
+            next_ = read_link(self._store, plan_key, data, SegmentPlan).next
         if self._store.get(self._key(first, "json")) is not None:  # a plan that we found may be late too
             self._store.delete(plan_key)
             raise StoreError(f"{self._store.where}/{self._key(first, 'json')}: already exists; {_RIVAL}")
         return next_
 
-    def commit(self, first: int, next_: int, records: Sequence[KafkaRecord] | pa.Table) -> Manifest:
+    def commit(self, first: int, next_: int, records: Sequence[KafkaRecord] | pa.Table) -> SegmentManifest:
         """Write a segment's files, then its manifest. Both may already exist after a crash.
 
         `records` are those of [first, next_) in the order of their offsets, or their `raw_table`. Raises StoreError if
@@ -100,7 +100,7 @@ class Chain:
         if len(table) and not first <= table["offset"][0].as_py() <= table["offset"][-1].as_py() < next_:
             raise ValueError(f"{self._topic}/{self._partition}: records are outside [{first}, {next_})")
         files = files_of(self._topic, self._partition, first, table)
-        manifest = Manifest(
+        manifest = SegmentManifest(
             topic=self._topic,
             partition=self._partition,
             first=first,
@@ -128,10 +128,10 @@ class Chain:
         """
         digest, end = self.previous, self._next or 0
         while True:
-            self._store.put(f"{self._folder}head", encode(Head(key, digest)))
+            self._store.put(f"{self._folder}head", encode(ChainHead(key, digest)))
             if (data := self._store.get(key := self._key(end, "json"))) is None:
                 break
-            digest, end = digest_of(data), max(end + 1, read_link(self._store, key, data, Manifest).next)
+            digest, end = digest_of(data), max(end + 1, read_link(self._store, key, data, SegmentManifest).next)
         self._store.delete(plan_key)
 
     def _read_manifest(self, key: str, sha256: str = "") -> None:
@@ -143,7 +143,7 @@ class Chain:
         self.previous = digest_of(data)
         if sha256 and self.previous != sha256:
             raise StoreError(f"{self._store.where}/{key}: does not match the head; run `quorum ops lake verify`")
-        self._newest = read_link(self._store, key, data, Manifest)
+        self._newest = read_link(self._store, key, data, SegmentManifest)
 
     def _key(self, first: int, ending: str) -> str:
         return f"{self._folder}{first:020d}.{ending}"

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.lake import journal, ticks
-from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.archive.lake.chains import Partition, segment_of
 from quorum.archive.lake.columns import envelope, form_of, kind_of, of_whole_events
 from quorum.archive.lake.kafka_record import KafkaRecord, packed, table_sha256s
@@ -79,8 +79,8 @@ def files_of(topic: str, partition: int, first: int, records: pa.Table) -> list[
 
 
 def segments_of(
-    store: Store, manifests: Iterable[Manifest], moved: Mapping[str, str]
-) -> Iterator[list[tuple[Manifest, list[KafkaRecord]]]]:
+    store: Store, manifests: Iterable[SegmentManifest], moved: Mapping[str, str]
+) -> Iterator[list[tuple[SegmentManifest, list[KafkaRecord]]]]:
     """Read the Kafka records that consecutive manifests describe, and yield lists of (manifest, records).
 
     Small segments come several at a time, so that a merged file is read once for all of them. `moved` maps each file
@@ -110,8 +110,8 @@ def records_in(store: Store, chain: Partition, start: int = 0, end: int | None =
         yield [record for _, records in segments for record in records if record.offset >= start]
 
 
-def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
-    batch: list[Manifest] = []
+def _batches(manifests: Iterable[SegmentManifest]) -> Iterator[list[SegmentManifest]]:
+    batch: list[SegmentManifest] = []
     rows = size = 0
     for manifest in manifests:
         batch.append(manifest)
@@ -123,7 +123,7 @@ def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
         yield batch
 
 
-def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> pa.Table:
+def read_table(store: Store, manifests: Sequence[SegmentManifest], moved: Mapping[str, str]) -> pa.Table:
     """Read the Kafka records of consecutive archived segments as a `raw_table`, sorted by offset.
 
     `moved` maps each file that was merged away to the file that replaced it. Raises StoreError if a file is missing or

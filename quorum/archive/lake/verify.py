@@ -1,7 +1,8 @@
 """Verifies that nothing in a lake has been changed, lost, added or reordered since it was written.
 
 A chain cannot show that its newest end was cut off together with the head. To detect that too, keep the digests in
-`Report.heads` elsewhere and pass them to the next verification. An archiver and a compaction may run at the same time.
+`VerifyReport.heads` elsewhere and pass them to the next verification. An archiver and a compaction may run at the same
+time.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from pathlib import Path
 import msgspec
 import pyarrow as pa
 
-from quorum.archive.lake.chain_elements import File, Manifest
-from quorum.archive.lake.chains import Fault, Link, Partition, partitions_of, read_settled, read_together
+from quorum.archive.lake.chain_elements import File, SegmentManifest
+from quorum.archive.lake.chains import LakeFault, ManifestLink, Partition, partitions_of, read_settled, read_together
 from quorum.archive.lake.journal import TOPIC as JOURNAL
 from quorum.archive.lake.kafka_record import table_sha256s
 from quorum.archive.lake.layout import read_file
@@ -33,10 +34,10 @@ _SEGMENT = re.compile(r"-(\d{4})-(\d{20})(\.c\d{8})?\.parquet$")
 
 
 @dataclass
-class Report:
+class VerifyReport:
     """The result of verifying a lake's files against the digests in its manifests."""
 
-    faults: list[Fault]
+    faults: list[LakeFault]
     segments: int
     rows: int
     files: int
@@ -53,13 +54,13 @@ def verify(
     deep: bool = False,
     heads: Mapping[str, str] | None = None,
     progress: Callable[[int, int], None] = lambda _done, _total: None,
-) -> Report:
+) -> VerifyReport:
     """Verify the chains, and the size and SHA-256 of every file; with `deep`, also the rows in them.
 
     `heads` are digests from an earlier verification, which must still be in their chains. `progress` is called with the
     bytes done and the total. Raises StoreError if there is no lake, or if it cannot be read.
     """
-    faults: list[Fault] = []
+    faults: list[LakeFault] = []
     with threads(THREADS) as pool:
         partitions = partitions_of(store, topics)
         stored = _listed(store, topics)  # before the chains, so that files written in the meantime are no fault
@@ -75,7 +76,7 @@ def verify(
                 progress(done, len(links))
     manifests = [link.manifest for chain in chains for link in chain.links]
     present = [file for chain in chains for file, _ in chain.files.values()]
-    return Report(
+    return VerifyReport(
         faults=sorted(set(faults)),
         segments=len(manifests),
         rows=sum(manifest.rows for manifest in manifests),
@@ -88,12 +89,12 @@ def verify(
 
 def verify_partitions(
     store: Store, wanted: Mapping[str, int | None], progress: Callable[[int, int], None]
-) -> tuple[list[Partition], list[Fault]]:
+) -> tuple[list[Partition], list[LakeFault]]:
     """Verify some partitions as `verify` does, and return them with the faults that were found.
 
     `wanted` maps each topic to a partition, or to None for all of them. The lake need not have these topics.
     """
-    faults: list[Fault] = []
+    faults: list[LakeFault] = []
     stored = [
         name
         for topic, partition in wanted.items()
@@ -123,14 +124,14 @@ def threads(count: int) -> Iterator[ThreadPoolExecutor]:
         pool.shutdown(cancel_futures=True)
 
 
-def _check_heads(chains: Sequence[Partition], heads: Mapping[str, str], faults: list[Fault]) -> None:
+def _check_heads(chains: Sequence[Partition], heads: Mapping[str, str], faults: list[LakeFault]) -> None:
     digests = {chain.name: {link.sha256 for link in chain.links} for chain in chains}
     for name, digest in heads.items():
         if digest not in digests.get(name, ()):
             reason = (
                 f"the head {digest[:12]}… that you saved is not in the chain: newest segments were removed or rewritten"
             )
-            faults.append(Fault(name, reason))
+            faults.append(LakeFault(name, reason))
 
 
 def _listed(store: Store, topics: Sequence[str]) -> list[str]:
@@ -138,7 +139,7 @@ def _listed(store: Store, topics: Sequence[str]) -> list[str]:
     return [listed.key for root in roots or ["raw/", "journal/"] for listed in store.list(root)]
 
 
-def _check_listing(store: Store, chains: Sequence[Partition], stored: Sequence[str], faults: list[Fault]) -> None:
+def _check_listing(store: Store, chains: Sequence[Partition], stored: Sequence[str], faults: list[LakeFault]) -> None:
     """Add a fault for each file in the store that no chain names."""
     known_files: set[str] = set()
     planned: dict[tuple[str, int], set[int]] = defaultdict(set)
@@ -153,7 +154,7 @@ def _check_listing(store: Store, chains: Sequence[Partition], stored: Sequence[s
         is_planned = found is not None and int(found[2]) in planned[topic, int(found[1])]
         if not is_planned and store.get(name) is not None:  # otherwise a merge has replaced it in the meantime
             partition = f"/{int(found[1])} [{int(found[2]):,}, …)" if found else ""
-            faults.append(Fault(f"{topic}{partition}", f"{name} is not in any manifest"))
+            faults.append(LakeFault(f"{topic}{partition}", f"{name} is not in any manifest"))
 
 
 def _check_files(
@@ -161,15 +162,15 @@ def _check_files(
     chains: Sequence[Partition],
     pool: ThreadPoolExecutor,
     progress: Callable[[int, int], None],
-    faults: list[Fault],
+    faults: list[LakeFault],
 ) -> None:
     files = [each for chain in chains for each in chain.files.values()]
     total, done = sum(file.bytes for file, _ in files), 0
-    faulty: dict[str, Fault] = {}
+    faulty: dict[str, LakeFault] = {}
     reasons = pool.map(lambda each: file_fault(each[0], store.get(each[0].name)), files)
     for (file, segment), reason in zip(files, reasons, strict=True):
         if reason:
-            faulty[file.name] = Fault(segment, reason)
+            faulty[file.name] = LakeFault(segment, reason)
         done += file.bytes
         progress(done, total)
     for chain in chains:
@@ -189,16 +190,16 @@ def file_fault(file: File, data: bytes | None) -> str:
     return ""
 
 
-def _content_fault(store: Store, chain: Partition, link: Link, rows: Mapping[str, int]) -> Fault | None:
+def _content_fault(store: Store, chain: Partition, link: ManifestLink, rows: Mapping[str, int]) -> LakeFault | None:
     manifest = link.manifest
     try:
         records = read_table(store, [manifest], chain.moved)
         if len(records) != manifest.rows or table_sha256s(records, [len(records)]) != [manifest.content_sha256]:
-            return Fault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
+            return LakeFault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
         for name in _misleading_merges(store, manifest, records, chain.moved, rows):
-            return Fault(link.segment, f"{name} has other rows than the files that were merged into it")
+            return LakeFault(link.segment, f"{name} has other rows than the files that were merged into it")
     except StoreError as error:
-        return Fault(link.segment, f"its records cannot be read: {error}")
+        return LakeFault(link.segment, f"its records cannot be read: {error}")
     return None
 
 
@@ -212,7 +213,7 @@ def _rows_of_merged(chains: Sequence[Partition]) -> Counter[str]:
 
 
 def _misleading_merges(
-    store: Store, manifest: Manifest, records: pa.Table, moved: Mapping[str, str], rows: Mapping[str, int]
+    store: Store, manifest: SegmentManifest, records: pa.Table, moved: Mapping[str, str], rows: Mapping[str, int]
 ) -> Iterator[str]:
     """Yield the merged files that show a segment differently than the archiver did.
 

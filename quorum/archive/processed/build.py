@@ -32,7 +32,7 @@ _TRADES = pa.schema([("key", pa.string()), *(SCHEMAS["trades"].field(name) for n
 _TEXT_FIELDS = {"tweets": ("author", "text"), "news": ("source", "title", "text")}
 
 
-class Report(NamedTuple):
+class BuildReport(NamedTuple):
     """What a build of the lake's derived bars and sentiment has written."""
 
     files: int
@@ -44,7 +44,7 @@ class Report(NamedTuple):
 
 def build(
     store: Store, start: date | None = None, end: date | None = None, done: Callable[[date], None] = lambda _: None
-) -> Report:
+) -> BuildReport:
     """Derive bars and hourly sentiment from a lake's raw records, and write them to its folder `processed/`.
 
     This covers the days from `start` to before `end`; the default is all days with records. Hours and bars that were
@@ -57,7 +57,7 @@ def build(
         raise StoreError(
             f"{store.where}: contains no ticks, tweets or news for these days; check the dates and the archiver"
         )
-    report = Report(0, Counter(), Counter())
+    report = BuildReport(0, Counter(), Counter())
     for day in days:
         for name, key, table in (*_bars(raw, day, report.late), _sentiment(raw, day)):
             if table.num_rows:

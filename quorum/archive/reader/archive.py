@@ -20,16 +20,16 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive.importers.previous_imports import UNMODELED, unmodeled_reports
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.archive.instruments import catalog
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.archive.reader.coarse_bars import CoarseBarFilter
-from quorum.archive.reader.corporate_actions import Actions
+from quorum.archive.reader.corporate_actions import ArchivedActions
 from quorum.archive.reader.event_reader import RANKS, read_events
 from quorum.archive.reader.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
 from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.locate import Root, file_sequences, find_files, journal_files, root_of
-from quorum.archive.reader.merge import Deduplicator, Stream, merge
+from quorum.archive.reader.locate import ArchiveRoot, file_sequences, find_files, journal_files, root_of
+from quorum.archive.reader.merge import Deduplicator, RowStream, merge
 from quorum.archive.reader.prefetching import prefetch
 from quorum.archive.reader.refused_records import counted, read_refused, without
 from quorum.archive.reader.row_groups import RowFilter, in_batches
@@ -63,7 +63,7 @@ class NoMarketDataError(ArchiveError):
     """An archive has no row of a book's instruments in a time span."""
 
 
-class Input(msgspec.Struct, frozen=True):
+class InputFiles(msgspec.Struct, frozen=True):
     """All files of one kind that a replay read."""
 
     path: str
@@ -84,7 +84,7 @@ def open_archive(
     if it has no row of the book's instruments.
     """
     start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
-    root = Root(path)
+    root = ArchiveRoot(path)
     stored = SessionCloses(book).stored_span(start, end)
     refused = read_refused(root, *stored)
     archive = Archive(root, without(find_files(root, *stored), refused), book, start, end, named_at=named_at)
@@ -102,7 +102,7 @@ class Archive:
 
     def __init__(
         self,
-        root: Place | Root,
+        root: Place | ArchiveRoot,
         files: Sequence[SourceFile],
         book: Book,
         start_ns: int,
@@ -138,7 +138,7 @@ class Archive:
             self.files += tuple(
                 file for file in self._series_files if file.hi <= self._closes.stored_span(start_ns, end_ns)[0]
             )
-        self.actions = Actions(book, known, lambda: self._reports, (start_ns, end_ns), named_at or start_ns)
+        self.actions = ArchivedActions(book, known, lambda: self._reports, (start_ns, end_ns), named_at or start_ns)
         self._row_filter = RowFilter(frozenset(self.actions.keys), *self._closes.stored_span(start_ns, end_ns))
         self._reader = RowReader(self.actions.keys, self._row_filter, self._record_digest)
         self._digests: dict[str, str] = {}
@@ -226,7 +226,7 @@ class Archive:
         return max(self._start_ns, min(times)), min(self._end_ns, max(times))
 
     @cached_property
-    def _reports(self) -> list[Report]:
+    def _reports(self) -> list[ImportReport]:
         root = self._root
         return list(unmodeled_reports(root.opened[0])) if not root.single_file and UNMODELED in root.folders else []
 
@@ -261,7 +261,7 @@ class Archive:
                         found.setdefault(kind, []).append(each.id)
         return found
 
-    def inputs(self) -> list[Input]:
+    def inputs(self) -> list[InputFiles]:
         """Describe the archive's files in the time span, one entry per kind, with a digest of their contents.
 
         Market data files that are ruled out by their statistics are omitted, because they are not read.
@@ -301,13 +301,13 @@ class Archive:
     def _market_files(self) -> list[SourceFile]:
         return [file for file in self.files if file.kind in MARKET_KINDS]
 
-    def _streams(self, pool: ThreadPoolExecutor) -> list[Stream]:
+    def _streams(self, pool: ThreadPoolExecutor) -> list[RowStream]:
         found = file_sequences(self._market_files())
         most = min(READ_ROWS, ROWS_PER_INSTRUMENT * len(self.instruments))
         read_rows = min(most, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
         closes, span = self._closes, (self._start_ns, self._end_ns)
         return [
-            Stream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))
+            RowStream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))
             for files in found
         ]
 
@@ -334,11 +334,11 @@ class Archive:
         files = [file for file in self.files if file.kind in kinds and file.hi >= since_ns]
         return read_events(file_sequences(files), keys, max(self._start_ns, since_ns), self._end_ns)
 
-    def _input(self, kind: str, files: Sequence[SourceFile]) -> Input:
+    def _input(self, kind: str, files: Sequence[SourceFile]) -> InputFiles:
         named = prefetch(sorted(files, key=lambda file: file.name), self._row_filter)
         lines = [f"{self._digest(file)}  {file.name}\n" for file in named]
         size = sum(file.size for file in files)
-        return Input(str(self.root), kind, len(files), size, sha256("".join(lines).encode()).hexdigest())
+        return InputFiles(str(self.root), kind, len(files), size, sha256("".join(lines).encode()).hexdigest())
 
     def _digest(self, file: SourceFile) -> str:
         """Return the SHA-256 of a file.

@@ -12,7 +12,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.archive.action_rules import action_id, at_local_midnight, is_clear, order_of, shows_split
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.event_reader import read_events
 from quorum.archive.reader.files import READ_ROWS, SourceFile
@@ -53,7 +53,7 @@ class Name(NamedTuple):
     until: int = ALWAYS[1]
 
 
-class Gap(NamedTuple):
+class PriceGap(NamedTuple):
     """The prices just before and just after a corporate action. A missing price is 0."""
 
     before: float = 0.0
@@ -63,14 +63,14 @@ class Gap(NamedTuple):
     """Whether that row is a bar of several days that may have opened before the action."""
 
 
-class Actions:
+class ArchivedActions:
     """The corporate actions of a book's spot instruments, under the book's ids."""
 
     def __init__(
         self,
         book: Book,
         files: Sequence[SourceFile],
-        reports: Callable[[], Sequence[Report]],
+        reports: Callable[[], Sequence[ImportReport]],
         span: Times,
         named_at: int,
     ) -> None:
@@ -243,7 +243,7 @@ class Actions:
 
     def _check_bar(self, key: str, event: CorporateActionTaken) -> None:
         """Refuse an action inside a bar, which does not tell which of its fills and prices came before it."""
-        gap = self._gaps.get(event.id, Gap())
+        gap = self._gaps.get(event.id, PriceGap())
         if not (gap.is_inside and gap.before and gap.open):
             return
         if event.action != "split":
@@ -278,14 +278,14 @@ class Actions:
         noted[what] = sorted({*noted.get(what, ()), event.observed_at})
 
     @cached_property
-    def _sources(self) -> dict[str, list[Report]]:
-        found: dict[str, list[Report]] = {}
+    def _sources(self) -> dict[str, list[ImportReport]]:
+        found: dict[str, list[ImportReport]] = {}
         for report in self._reports():
             for key in report.keys if report.kind == "bars" else ():
                 found.setdefault(key, []).append(report)
         return found
 
-    def _price_sources(self, event: CorporateActionTaken) -> list[Report]:
+    def _price_sources(self, event: CorporateActionTaken) -> list[ImportReport]:
         """Return the imports of the bars around a split or a dividend, which may show whether they are adjusted."""
         reports, at = self._sources.get(event.key, ()), utc(event.observed_at)
         return [each for each in reports if each.first <= at < each.last and event.action in ("split", "dividend")]
@@ -301,7 +301,7 @@ class Actions:
         return self._closes.apply(map(self.renamed, reader.rows([file], READ_ROWS)), start, end)
 
     @cached_property
-    def _gaps(self) -> dict[str, Gap]:
+    def _gaps(self) -> dict[str, PriceGap]:
         """By id, for the actions that only prices can tell about. In order of time, so that a file is read once."""
         read = lru_cache(4)(lambda file: list(self._rows(file, *ALWAYS)))
         is_long = self._book.features.bar_s * NS_PER_S > NS_PER_DAY
@@ -321,10 +321,10 @@ class Actions:
             if (is_long and event.action != "rename") or (event.action == "split" and self._is_stated(event) is None)
         }
 
-    def _gap(self, event: CorporateActionTaken, last: Rows | None, first: Rows | None) -> Gap:
+    def _gap(self, event: CorporateActionTaken, last: Rows | None, first: Rows | None) -> PriceGap:
         before, close = (row.values.item(0, 3 if row.kind[0] == BAR else 0) if row else 0.0 for row in (last, first))
         if first is None:
-            return Gap(before)
+            return PriceGap(before)
         is_inside = bool(first.kind[0] == BAR and first.values[0, 5] > NS_PER_DAY)
         if is_inside and not self._is_beside(event):  # a column beside such bars tells no date
             calendar, length = self._calendars[first.instrument[0]], first.values[:, 5].astype(np.int64)
@@ -334,7 +334,7 @@ class Actions:
                 else first.number + EAST_NS
             )
             is_inside = opens.item() < event.occurred_at
-        return Gap(before, first.values.item(0, 0), close, is_inside)
+        return PriceGap(before, first.values.item(0, 0), close, is_inside)
 
     def _after_bars(self, events: list[CorporateActionTaken]) -> list[CorporateActionTaken]:
         """Delay each action from a list until the last bar before it is observed, whose fills are in the old shares."""

@@ -27,8 +27,8 @@ from quorum.archive.layout import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHE
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.row_groups import (
     FOOTER_BYTES,
-    Part,
     RowFilter,
+    RowRange,
     as_tables,
     footer,
     group_spans,
@@ -40,7 +40,7 @@ from quorum.archive.reader.row_groups import (
 from quorum.connectors.files import lazy_compute as pc
 from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, read_parquet, repeated_texts
 from quorum.connectors.files.size_limits import lines, unpacked
-from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
+from quorum.connectors.store.cache import SMALL_BYTES, CachedFile, Local, Mirrored
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
 
@@ -95,7 +95,7 @@ class SourceFile:
         """Size in bytes."""
         return self.path.stat().st_size if self.mirror is None else self.mirror.size
 
-    def opened(self) -> AbstractContextManager[Opened]:
+    def opened(self) -> AbstractContextManager[CachedFile]:
         """Open the file for reading. Bytes of an object are fetched only on request."""
         return nullcontext(Local(self.path)) if self.mirror is None else self.mirror.opened()
 
@@ -117,7 +117,7 @@ class SourceFile:
             opened.fetch(ranges)
 
 
-class Series(NamedTuple):
+class SeriesFiles(NamedTuple):
     """The rows of one kind for one instrument or subject."""
 
     key: str
@@ -172,7 +172,7 @@ def parts(
     row_filter: RowFilter = EVERYTHING,
     known: pq.FileMetaData | None = None,
     rows: int = READ_ROWS,
-) -> Iterator[Part]:
+) -> Iterator[RowRange]:
     """Yield the file's rows in file order, in tables with the columns of its kind: of Parquet, `rows` at most.
 
     `data` is the file's content and `known` its metadata, if they were read already. Row groups of a Parquet file are
@@ -191,7 +191,7 @@ def parts(
             for row, raw in found:
                 table = _conforming(file, raw, row)
                 _validate(table["key"] if file.kind in MARKET_KINDS else table)
-                yield Part(row, table)
+                yield RowRange(row, table)
     except (OSError, pa.ArrowException, EOFError) as error:
         raise unreadable(file, f"{file.form} of {file.kind}", error) from None
 
@@ -210,13 +210,13 @@ def read_columns(file: SourceFile, names: Sequence[str]) -> pa.Table:
     return pa.concat_tables(checked) if checked else schema.empty_table()
 
 
-def read_series(file: SourceFile, names: Sequence[str], key: str = "") -> Iterator[tuple[Series, pa.Table]]:
+def read_series(file: SourceFile, names: Sequence[str], key: str = "") -> Iterator[tuple[SeriesFiles, pa.Table]]:
     """Yield columns of a file for each of its series, or for those of one key. Raises as `parts` does."""
     is_bars = file.kind == "bars"
     table = read_columns(file, list(dict.fromkeys(["key", *names, *(["interval_ns"] if is_bars else [])])))
     for name, rows in by_value(table.filter(pc.equal(table["key"], key)) if key else table, "key"):
         for interval_ns, part in by_value(rows, "interval_ns") if is_bars else [(0, rows)]:
-            yield Series(name, file.kind, interval_ns), part.drop_columns("key")
+            yield SeriesFiles(name, file.kind, interval_ns), part.drop_columns("key")
 
 
 def metadata(file: SourceFile, data: pa.Buffer | None = None) -> pq.FileMetaData:
@@ -242,10 +242,10 @@ def _parquet(
     file: SourceFile,
     content: Content,
     row_filter: RowFilter,
-    opened: Opened | None,
+    opened: CachedFile | None,
     known: pq.FileMetaData | None,
     rows: int,
-) -> Iterator[Part]:
+) -> Iterator[RowRange]:
     if known is None and (opened or file.kind not in MARKET_KINDS):
         known = footer(opened, file.size) if opened else pq.read_metadata(content)
     texts = [] if file.kind in MARKET_KINDS else [name for name in repeated_texts(known) if name != "key"]
@@ -259,7 +259,7 @@ def _parquet(
             table = whole
             if file.refused:
                 table = whole.filter(~np.isin(whole[OFFSET].to_numpy(), list(file.refused))).drop_columns(OFFSET)
-            yield Part(row, decode_dictionaries(table, texts, known, file.place, file.size) if texts else table)
+            yield RowRange(row, decode_dictionaries(table, texts, known, file.place, file.size) if texts else table)
 
 
 def _parquet_columns(file: SourceFile, names: Sequence[str]) -> pa.Table:
@@ -279,10 +279,10 @@ def _validate(texts: pa.Table | pa.ChunkedArray) -> None:
     texts.validate(full=True)
 
 
-def _placed(found: Iterable[pa.Table]) -> Iterator[Part]:
+def _placed(found: Iterable[pa.Table]) -> Iterator[RowRange]:
     row = 0
     for table in found:
-        yield Part(row, table)
+        yield RowRange(row, table)
         row += table.num_rows
 
 

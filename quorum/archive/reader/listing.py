@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import TypeAlias
 
-from quorum.connectors.store.protocol import FolderStore, Listed, Store
+from quorum.connectors.store.protocol import FolderStore, ListedObject, Store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 
@@ -21,7 +21,7 @@ _PASSED_OVER = (".", "_")
 _PART = re.compile(r"(year|month|day|hour)=(\d+)")
 
 
-def walk(store: Store, folder: str, bounds: Times, period: Times) -> Iterator[tuple[Listed, Times]]:
+def walk(store: Store, folder: str, bounds: Times, period: Times) -> Iterator[tuple[ListedObject, Times]]:
     """Yield the files below a folder that may contain rows of `period`, each with the time span of its own folder.
 
     `bounds` is the time span of `folder`, in ns. If a bucket's folder lies within `period`, all files below it are

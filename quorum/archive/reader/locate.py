@@ -21,7 +21,7 @@ from quorum.archive.reader.listing import ALWAYS, Times, walk
 from quorum.archive.reader.row_groups import footer
 from quorum.connectors.files.size_limits import lines, unpacked
 from quorum.connectors.store.cache import Mirror
-from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, Listed, Store
+from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, ListedObject, Store
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ LISTERS = 8
 _FORMATS = {".parquet": "parquet", ".csv": "csv", ".csv.gz": "csv", ".jsonl": "jsonl", ".jsonl.gz": "jsonl"}
 
 
-class Root:
+class ArchiveRoot:
     """An archive's folder or bucket. Searches that share a root share its connection and its first listing."""
 
     def __init__(self, place: Place) -> None:
@@ -41,7 +41,7 @@ class Root:
         self.place = place
 
     @classmethod
-    def of_store(cls, store: Store) -> Root:
+    def of_store(cls, store: Store) -> ArchiveRoot:
         """Return the root of a store that is open already. Its folder need not exist yet."""
         root = cls(store.where)
         root.opened = store, Path(store.where) if isinstance(store, FolderStore) else Mirror(cast("S3Store", store))
@@ -70,7 +70,7 @@ class Root:
         return _single_file(self.place)
 
 
-def find_files(root: Place | Root, start_ns: int, end_ns: int, only: Collection[str] = ()) -> list[SourceFile]:
+def find_files(root: Place | ArchiveRoot, start_ns: int, end_ns: int, only: Collection[str] = ()) -> list[SourceFile]:
     """List the files of an archive that may contain rows from `start_ns` to before `end_ns`, by time, then name.
 
     In a bucket, only the folders that may contain such rows are listed, and `only` these topics, if it names any.
@@ -88,18 +88,18 @@ def archive_files(store: Store) -> list[SourceFile]:
 
     Raises ArchiveError if there are none.
     """
-    found = _of_store(Root.of_store(store), ALWAYS, ())
+    found = _of_store(ArchiveRoot.of_store(store), ALWAYS, ())
     if not found:
         raise ArchiveError(f"{store.where}: contains no data; add some with `quorum import` or `quorum data download`")
     return sorted(found, key=lambda file: (file.kind, file.source, file.name))
 
 
-def folder_files(root: Root, folder: str) -> list[SourceFile]:
+def folder_files(root: ArchiveRoot, folder: str) -> list[SourceFile]:
     """List the files that are now below a folder of an archive, such as `bars/year=2024`, by name."""
     return sorted(_of_folder(*root.opened, "", ALWAYS, folder), key=lambda file: file.name)
 
 
-def lake_files(root: Place | Root, folder: str, start_ns: int, end_ns: int) -> list[SourceFile]:
+def lake_files(root: Place | ArchiveRoot, folder: str, start_ns: int, end_ns: int) -> list[SourceFile]:
     """List the event files in a folder of a lake, `raw/dead-letters` or `journal/BOOK`, by time, then name.
 
     The list is empty if `root` is not a lake or has no such folder.
@@ -115,14 +115,14 @@ def lake_files(root: Place | Root, folder: str, start_ns: int, end_ns: int) -> l
     return sorted(found, key=lambda file: (file.lo, file.name))
 
 
-def journal_files(root: Place | Root, book: str, start_ns: int, end_ns: int) -> list[SourceFile]:
+def journal_files(root: Place | ArchiveRoot, book: str, start_ns: int, end_ns: int) -> list[SourceFile]:
     """List the files of a book's journal in a lake, in journal order. The list is empty if there is no journal."""
     return lake_files(root, f"journal/{book}", start_ns, end_ns)
 
 
-def root_of(root: Place | Root) -> Root:
-    """Wrap an archive's path or URL in a `Root`, unless it is one already."""
-    return root if isinstance(root, Root) else Root(root)
+def root_of(root: Place | ArchiveRoot) -> ArchiveRoot:
+    """Wrap an archive's path or URL in a `ArchiveRoot`, unless it is one already."""
+    return root if isinstance(root, ArchiveRoot) else ArchiveRoot(root)
 
 
 def _single_file(root: Place) -> list[SourceFile]:
@@ -134,14 +134,14 @@ def _single_file(root: Place) -> list[SourceFile]:
     if not where.endswith(tuple(_FORMATS)):
         return []
     folder, _, name = where.rpartition("/")
-    store, mirror = Root(folder).opened
+    store, mirror = ArchiveRoot(folder).opened
     for listed in store.list(name):
         if listed.key == name:
             return [_single(_source(store, mirror, listed, name, "", ALWAYS))]
     raise ArchiveError(f"{where}: no such object; use the address of a file or the prefix of an archive")
 
 
-def _of_store(root: Root, period: Times, only: Collection[str]) -> list[SourceFile]:
+def _of_store(root: ArchiveRoot, period: Times, only: Collection[str]) -> list[SourceFile]:
     """List the files of all topics in an archive. Topics of a bucket are listed in parallel."""
     (store, files), names = root.opened, root.folders
     base = f"{LAKE}/" if LAKE in names else ""
@@ -170,7 +170,9 @@ def _of_folder(store: Store, files: Path | Mirror, base: str, period: Times, fol
     return found
 
 
-def _source(store: Store, files: Path | Mirror, listed: Listed, name: str, kind: str, bounds: Times) -> SourceFile:
+def _source(
+    store: Store, files: Path | Mirror, listed: ListedObject, name: str, kind: str, bounds: Times
+) -> SourceFile:
     """Describe a listed file; `name` is its path relative to the archive."""
     path, mirror = (files / listed.key, None) if isinstance(files, Path) else (Path(name), files.object(listed))
     form, of_lake = _form(f"{store.where}/{listed.key}"), name != listed.key

@@ -26,14 +26,14 @@ MANY_INSTRUMENTS = 64
 """Size of a book from which remembering its rows costs about as much as reading them."""
 
 
-class Stream(NamedTuple):
+class RowStream(NamedTuple):
     """Rows sorted by `observed_at`, none before `opens_at`. Batches are read only when they are needed."""
 
     opens_at: int
     batches: Iterator[Rows]
 
 
-def merge(streams: Iterable[Stream]) -> Iterator[Rows]:
+def merge(streams: Iterable[RowStream]) -> Iterator[Rows]:
     """Merge sorted streams of market data into one, in replay order (by `observed_at`, with fixed rules for ties).
 
     A stream has been read up to the first time of its last batch, which keeps batches whole. The stream that is

@@ -16,7 +16,7 @@ import msgspec
 from quorum.archive.layout import MARKET_KINDS, TOPIC_FOLDERS
 from quorum.archive.reader.files import EVERYTHING, Place, SourceFile, tables
 from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.locate import LAKE, Root, lake_files
+from quorum.archive.reader.locate import LAKE, ArchiveRoot, lake_files
 from quorum.archive.reader.prefetching import prefetch
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import UNREADABLE, decode, plain_json
@@ -48,7 +48,7 @@ class Refused(NamedTuple):
     """Time at which the record was refused, if it cannot be read."""
 
 
-def read_refused(root: Place | Root, start_ns: int, end_ns: int) -> list[Refused]:
+def read_refused(root: Place | ArchiveRoot, start_ns: int, end_ns: int) -> list[Refused]:
     """Return the records that the live system refused from `start_ns` to before `end_ns`, from a lake's dead letters.
 
     The list is empty if `root` is not a lake. Several dead letters about one record count once. Raises ArchiveError if

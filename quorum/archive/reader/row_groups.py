@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.archive.reader.rows import constant
-from quorum.connectors.store.cache import Opened
+from quorum.connectors.store.cache import CachedFile
 
 FOOTER_BYTES = 65_536
 """Bytes that Arrow reads from the end of a file to find its footer. A file up to this size is thereby read whole."""
@@ -37,7 +37,7 @@ class RowFilter(NamedTuple):
     """Exclusive end of `observed_at`."""
 
 
-class Part(NamedTuple):
+class RowRange(NamedTuple):
     """Consecutive rows of a file."""
 
     row: int
@@ -45,7 +45,7 @@ class Part(NamedTuple):
     table: pa.Table
 
 
-class Group(NamedTuple):
+class RowGroup(NamedTuple):
     """A row group of a Parquet file."""
 
     place: int
@@ -75,7 +75,7 @@ def zones(metadata: pq.FileMetaData, column: str) -> list[tuple[Any, Any] | None
     return found
 
 
-def groups(metadata: pq.FileMetaData, row_filter: RowFilter) -> list[Group]:
+def groups(metadata: pq.FileMetaData, row_filter: RowFilter) -> list[RowGroup]:
     """Return the row groups that may contain wanted rows, in file order."""
     counts = [metadata.row_group(i).num_rows for i in range(metadata.num_row_groups)]
     bounds = zip(counts, zones(metadata, "key"), zones(metadata, "observed_at"), strict=True)
@@ -88,11 +88,11 @@ def groups(metadata: pq.FileMetaData, row_filter: RowFilter) -> list[Group]:
             continue
         if times and (times[1] < row_filter.start_ns or times[0] >= row_filter.end_ns):
             continue
-        found.append(Group(place, row, rows, str(keys[0]) if keys and keys[0] == keys[1] else None))
+        found.append(RowGroup(place, row, rows, str(keys[0]) if keys and keys[0] == keys[1] else None))
     return found
 
 
-def footer(opened: Opened, size: int) -> pq.FileMetaData:
+def footer(opened: CachedFile, size: int) -> pq.FileMetaData:
     """Read a file's footer. Only the end of the file is fetched."""
     start = max(0, size - FOOTER_BYTES)
     opened.fetch([(start, size)])
@@ -127,8 +127,8 @@ def _range(column: pq.ColumnChunkMetaData) -> tuple[int, int]:
 
 
 def read(
-    source: pq.ParquetFile, names: Sequence[str], row_filter: RowFilter, rows: int, opened: Opened | None = None
-) -> Iterator[Part]:
+    source: pq.ParquetFile, names: Sequence[str], row_filter: RowFilter, rows: int, opened: CachedFile | None = None
+) -> Iterator[RowRange]:
     """Yield the columns `names` of the row groups that may contain wanted rows, at most `rows` rows at a time.
 
     If `opened` is given, the bytes of each step are fetched when it begins, and those of the next step in the
@@ -153,7 +153,7 @@ def read(
         else:
             tables = as_tables(source.iter_batches(rows, row_groups=places, **options))
         for table in tables:
-            yield Part(row, table if key is None else table.add_column(0, "key", _repeated(key, table.num_rows)))
+            yield RowRange(row, table if key is None else table.add_column(0, "key", _repeated(key, table.num_rows)))
             row += table.num_rows
 
 

@@ -16,7 +16,7 @@ import pyarrow as pa
 from quorum.archive.column_checks import Mask, bad_depth, faults
 from quorum.archive.layout import DEPTH, joined
 from quorum.archive.reader.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
-from quorum.archive.reader.row_groups import FOOTER_BYTES, Part, RowFilter, in_batches
+from quorum.archive.reader.row_groups import FOOTER_BYTES, RowFilter, RowRange, in_batches
 from quorum.archive.reader.rows import Rows, constant, series_code
 from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.market.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
@@ -85,7 +85,7 @@ class RowReader:
             if len(piece) and not (isinstance(instrument, int) and instrument < 0):
                 yield piece
 
-    def _parts(self, file: SourceFile, read_rows: int) -> Iterator[Part]:
+    def _parts(self, file: SourceFile, read_rows: int) -> Iterator[RowRange]:
         """Read a file, unless its statistics rule it out. Its footer is read only once."""
         size = file.size
         data = file.content() if size <= SMALL_BYTES else None

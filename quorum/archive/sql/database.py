@@ -20,7 +20,7 @@ from pyarrow import fs
 
 from quorum.archive.lake.columns import kind_of
 from quorum.archive.lake.layout import kind_of_file
-from quorum.archive.sql.tables import DAILY, FOLDER_TYPES, HOURLY, TABLES, Table, sql_name
+from quorum.archive.sql.tables import DAILY, FOLDER_TYPES, HOURLY, TABLES, SqlTable, sql_name
 from quorum.archive.sql.views import FILES, MACROS, lake_views, run_views, sql_literal, view_name
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.connectors.store.protocol import FolderStore, Store
@@ -43,7 +43,7 @@ ROWS = 4_096
 """Number of rows fetched from a query at a time."""
 
 
-class Answer:
+class QueryResult:
     """Result of a query, fetched in batches of limited size."""
 
     def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
@@ -84,7 +84,7 @@ class Database:
     def __exit__(self, *_: object) -> None:
         self._connection.close()
 
-    def run(self, query: str) -> Answer:
+    def run(self, query: str) -> QueryResult:
         """Run a single read-only statement. Raises QueryError, in one sentence, if it is not read-only or fails."""
         statements = _run_interruptible(self._connection, self._connection.extract_statements, query)
         if len(statements) != 1:
@@ -102,7 +102,7 @@ class Database:
                 raise
             self._create(self._pending)  # DuckDB suggests the nearest name among the views that exist
             return self.run(query)
-        return Answer(self._connection)
+        return QueryResult(self._connection)
 
     def _create(self, names: Container[str]) -> None:
         """Create these views, after the ones that they read."""
@@ -179,7 +179,7 @@ def _lines(path: Path) -> str:
     return f"SELECT json AS event FROM read_json_objects({sql_literal(str(path))}, format = 'newline_delimited')"  # noqa: S608 - quoted
 
 
-def dataset(store: Store, table: Table) -> ds.Dataset:
+def dataset(store: Store, table: SqlTable) -> ds.Dataset:
     """Return a dataset of the files that a table has now.
 
     Only the folders, row groups and columns that a query needs are read, and DuckDB itself opens no file.
@@ -202,12 +202,12 @@ def dataset(store: Store, table: Table) -> ds.Dataset:
     return ds.FileSystemDataset(fragments, schema, parquet, files)
 
 
-def empty_dataset(table: Table) -> ds.Dataset:
+def empty_dataset(table: SqlTable) -> ds.Dataset:
     """Return a table without rows."""
     return ds.dataset(scanned_schema(table).empty_table())
 
 
-def scanned_schema(table: Table) -> pa.Schema:
+def scanned_schema(table: SqlTable) -> pa.Schema:
     """Return the columns of a table's files and folders. Dictionary columns become strings."""
     fields = [pa.field(field.name, _scanned(field)) for field in table.schema]
     return pa.schema([*fields, *(pa.field(name, FOLDER_TYPES[name]) for name in table.folders)])
@@ -219,13 +219,13 @@ def _scanned(field: pa.Field) -> pa.DataType:
     return field.type
 
 
-def _is_of(table: Table, key: str) -> bool:
+def _is_of(table: SqlTable, key: str) -> bool:
     name = key.rpartition("/")[2]
     kind = name.removesuffix(".parquet") if key.startswith("processed/") else kind_of_file(key)
     return name.endswith(".parquet") and kind == table.kind
 
 
-def _partition(store: Store, table: Table, key: str) -> pc.Expression:
+def _partition(store: Store, table: SqlTable, key: str) -> pc.Expression:
     """Return the filter implied by a file's folders: the values of their columns and the range of observation times."""
     parts = key.removeprefix(table.folder).split("/")[:-1]
     try:

@@ -10,7 +10,7 @@ import re
 import pyarrow as pa
 
 from quorum.archive.processed.bars import INTERVALS
-from quorum.archive.sql.tables import FOLDER_TYPES, Table, folder_tables, sql_name
+from quorum.archive.sql.tables import FOLDER_TYPES, SqlTable, folder_tables, sql_name
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.errors import StoreError
 
@@ -48,7 +48,7 @@ def ddl(where: str, database: str) -> str:
     return "\n\n".join(statements) + "\n"
 
 
-def _table(table: Table, where: str, database: str) -> str:
+def _table(table: SqlTable, where: str, database: str) -> str:
     columns = ",\n".join(f"  `{field.name}` {hive_type(field.type)}" for field in table.schema)
     folders = ", ".join(f"`{name}` {hive_type(FOLDER_TYPES[name])}" for name in table.folders)
     location = f"{where}/{table.folder}"

@@ -24,7 +24,7 @@ FOLDER_TYPES = {name: pa.int32() for name in HOURLY} | {"book": pa.string(), "in
 JOURNAL = "journal"
 
 
-class Table(NamedTuple):
+class SqlTable(NamedTuple):
     """An SQL table over the lake's files of one type below one folder."""
 
     name: str
@@ -42,10 +42,10 @@ def _stored(schema: pa.Schema) -> pa.Schema:
     return pa.schema([field.with_type(pa.string()) if field.name == "event" else field for field in schema])
 
 
-def _raw(topic: str) -> list[Table]:
+def _raw(topic: str) -> list[SqlTable]:
     kinds = [kind for kind, folder in TOPIC_FOLDERS.items() if folder == topic] or [topic]
     return [
-        Table(
+        SqlTable(
             kind,
             f"raw/{topic}/",
             kind,
@@ -56,18 +56,18 @@ def _raw(topic: str) -> list[Table]:
     ]
 
 
-TABLES: tuple[Table, ...] = (
+TABLES: tuple[SqlTable, ...] = (
     *(table for topic in TOPICS if topic.name != JOURNAL for table in _raw(topic.name)),
-    Table(JOURNAL, "journal/", JOURNAL, _stored(journal.ENTRY_COLUMNS), ("book", *HOURLY)),
-    Table("journal-records", "raw/journal/", "records", journal.FRAME_COLUMNS, HOURLY),
-    Table("processed-bars", "processed/bars/", "bars", SCHEMAS["bars"], ("interval", *DAILY)),
-    Table("processed-indicators", "processed/indicators/", "indicators", INDICATORS, ("interval", *DAILY)),
-    Table("processed-sentiment", "processed/sentiment/", "sentiment", SENTIMENT, DAILY),
+    SqlTable(JOURNAL, "journal/", JOURNAL, _stored(journal.ENTRY_COLUMNS), ("book", *HOURLY)),
+    SqlTable("journal-records", "raw/journal/", "records", journal.FRAME_COLUMNS, HOURLY),
+    SqlTable("processed-bars", "processed/bars/", "bars", SCHEMAS["bars"], ("interval", *DAILY)),
+    SqlTable("processed-indicators", "processed/indicators/", "indicators", INDICATORS, ("interval", *DAILY)),
+    SqlTable("processed-sentiment", "processed/sentiment/", "sentiment", SENTIMENT, DAILY),
 )
 """All tables, named after topics and kinds."""
 
 
-def folder_tables() -> list[Table]:
+def folder_tables() -> list[SqlTable]:
     """Return the lake's SQL tables, one per folder. A folder with several types of file has the columns of all."""
     found = []
     for folder, kinds in groupby(TABLES, key=lambda table: table.folder):

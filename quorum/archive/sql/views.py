@@ -17,7 +17,7 @@ from msgspec import inspect
 
 from quorum.archive.lake.columns import kind_of
 from quorum.archive.layout import EVENT_KINDS, SCHEMAS
-from quorum.archive.sql.tables import JOURNAL, TABLES, Table, sql_name
+from quorum.archive.sql.tables import JOURNAL, TABLES, SqlTable, sql_name
 from quorum.schemas.base import Event
 from quorum.schemas.dialects import FRAME_BYTES
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
@@ -76,7 +76,7 @@ def run_views(logs: Mapping[str, str]) -> Iterator[tuple[str, str]]:
             yield view_name(event), _typed(event, lines)
 
 
-def _raw_view(table: Table) -> str:
+def _raw_view(table: SqlTable) -> str:
     if "event" not in table.schema.names:
         return f"SELECT * FROM {FILES}{sql_name(table.name)}"
     head = "id, key, occurred_at, observed_at"

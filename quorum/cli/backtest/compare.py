@@ -13,8 +13,8 @@ from quorum.cli.printing import print_caveats, print_json, print_table, say, tel
 from quorum.runtime.garbage_collection import gc_paused
 
 if TYPE_CHECKING:
-    from quorum.replay.difference.align import Difference
-    from quorum.replay.difference.comparison import Comparison
+    from quorum.replay.difference.align import EventPair
+    from quorum.replay.difference.comparison import RunComparison
 
 
 def compare(
@@ -112,7 +112,7 @@ def _compare_runs(a: Path, b: Path, heading: str, as_json: bool) -> None:
         print_comparison(compared)
 
 
-def print_comparison(compared: Comparison) -> None:
+def print_comparison(compared: RunComparison) -> None:
     """Print a comparison of two runs: differing settings, metrics, where their logs first differ, and caveats."""
     from quorum.display.formats import MINUS, measured, number
     from quorum.reports.measures.metrics import SHOWN_METRICS
@@ -133,7 +133,7 @@ def print_comparison(compared: Comparison) -> None:
     print_caveats(compared.caveats)
 
 
-def _differences(compared: Comparison) -> Iterator[str]:
+def _differences(compared: RunComparison) -> Iterator[str]:
     if compared.first is None:
         yield f"No difference: all {compared.equal_events:,} events are equal."
         return
@@ -148,7 +148,7 @@ def _differences(compared: Comparison) -> Iterator[str]:
     )
 
 
-def _described(title: str, difference: Difference) -> Iterator[str]:
+def _described(title: str, difference: EventPair) -> Iterator[str]:
     from quorum.display.formats import moment
 
     sides = {name: event for name, event in (("A", difference.a), ("B", difference.b)) if event is not None}

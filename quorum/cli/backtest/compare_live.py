@@ -11,13 +11,13 @@ from quorum.display.console import fetch_progress
 from quorum.display.formats import moment
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import headline, remarks, rows, write_gap
-from quorum.research.gap.session import Step
+from quorum.research.gap.session import GapStep
 
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
     """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
     files = admitted(code)
-    with fetch_progress("replays", len(Step)) as advance:
+    with fetch_progress("replays", len(GapStep)) as advance:
         found = split_gap(run, place_of(archive) if archive else None, files, advance)
     if as_json:
         print_json(found)

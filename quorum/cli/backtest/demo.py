@@ -64,7 +64,7 @@ def demo(
     """
     with gc_paused():
         from quorum.cli.backtest.replay_summary import run_replay
-        from quorum.replay.settings import Settings
+        from quorum.replay.settings import BacktestOptions
         from quorum.replay.synthetic import Scenario, write_archive
         from quorum.storage.book.demo import INSTRUMENT, demo_yaml, with_model
         from quorum.storage.book.files import load_book
@@ -89,7 +89,7 @@ def demo(
         cassette = out / "cassette" if read.asks_outside else None
         if cassette:
             _introduce(read, out / "archive", cassette, yes=yes)
-        run_replay(read, Settings(archive=out / "archive", out=out / "run", cassette=cassette))
+        run_replay(read, BacktestOptions(archive=out / "archive", out=out / "run", cassette=cassette))
         freeze()
     if model:
         _require_votes(out / "run")
@@ -100,14 +100,14 @@ def demo(
 def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     """Confirm any cost, and show the answer to the first question. Exits if the model cannot be reached."""
     from quorum.replay.cassette.ask_models import Recording
-    from quorum.replay.cassette.find_questions import Span, estimate_of, missing
+    from quorum.replay.cassette.find_questions import ArchiveSpan, estimate_of, missing
     from quorum.replay.cassette.gateway import load_asked
     from quorum.replay.cassette.recorded import is_answer
     from quorum.reports.measures.answer_coverage import in_words
     from quorum.schemas.events.verdicts import VerdictGiven
 
     (name,), known = book.asked, load_asked(cassette)
-    left = missing(book, Span(archive, None, None), known.recorded, known, lambda _: None, threading.Event())
+    left = missing(book, ArchiveSpan(archive, None, None), known.recorded, known, lambda _: None, threading.Event())
     if not left:
         return
     cost, endpoint = estimate_of(book, name, left, known.recorded), book.models[name].endpoint

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorum.reports.luck.significance import Significance
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
-    from quorum.streams.workers.lake.session import Session
+    from quorum.streams.workers.lake.session import ExportedSession
 
 BAR_CHARS = 10
 _BY = typer.Option(
@@ -120,7 +120,7 @@ def explain(
 
 
 def _frictions(
-    run: Path, session: Session | None, archive: str | None, code: list[Path]
+    run: Path, session: ExportedSession | None, archive: str | None, code: list[Path]
 ) -> tuple[Frictions | None, str | None]:
     """Return the frictions, or else why the run cannot be replayed. The other tables need only its log."""
     from quorum.connectors.files.consent import admitted

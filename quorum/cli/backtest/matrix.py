@@ -16,8 +16,8 @@ from quorum.research.experiments.folds import Folds, folds_of
 from quorum.research.experiments.matrix_file import load_plan
 from quorum.research.experiments.outputs import PAGE, run_into
 from quorum.research.experiments.page import shown_metrics
-from quorum.research.experiments.plan import Plan
-from quorum.research.experiments.summary import HOW_RANKED, Summary
+from quorum.research.experiments.plan import ExperimentPlan
+from quorum.research.experiments.summary import HOW_RANKED, ExperimentSummary
 from quorum.schemas.errors import BookError
 from quorum.storage.study import newest_study
 
@@ -66,7 +66,7 @@ def pool_of(ray: str | None, workers: int | None) -> Pool:
     return LocalPool(workers or cpu_count())
 
 
-def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
+def _estimate(plan: ExperimentPlan, folds: Folds, cassette: Path) -> None:
 
     preview = preview_of(plan)
     check_periods(plan, preview)
@@ -78,7 +78,7 @@ def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
         )
 
 
-def _print(summary: Summary) -> None:
+def _print(summary: ExperimentSummary) -> None:
 
     metrics, best = shown_metrics(summary), summary.ranking[:SHOWN]
     rows = []

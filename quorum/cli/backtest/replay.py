@@ -19,7 +19,7 @@ from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     from quorum.replay.audit.log import Audited
-    from quorum.replay.settings import Settings
+    from quorum.replay.settings import BacktestOptions
     from quorum.schemas.book.book import Book
 
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine", "yes")
@@ -118,14 +118,14 @@ def replay(
         from msgspec.structs import replace
 
         from quorum.cli.backtest.replay_summary import run_replay
-        from quorum.replay.settings import Settings
+        from quorum.replay.settings import BacktestOptions
         from quorum.storage.book.files import cassette_of, load_book, run_folder
 
         span, read = parse_span(start, end), load_book(book, overrides, archive)
         folder, pace = out or run_folder(read, book, overrides), parse_speed(speed)
         own = None if cassette or verdicts or engine != "local" else cassette_of(read, book)
         output = {"out": folder, "speed": pace, "report": report, "log": log}
-        settings = Settings.of(read, book, archive, span, verdicts, cassette=cassette or own, **output)
+        settings = BacktestOptions.of(read, book, archive, span, verdicts, cassette=cassette or own, **output)
     _check_engine(engine, settings)
     if out and not force:
         settings.check_replaceable(read)
@@ -153,7 +153,7 @@ def _replay_row(sweep: Path, rank: int, archive: str | None, out: Path | None, a
     row.check_reproduced()
 
 
-def _check_engine(engine: str, settings: Settings) -> None:
+def _check_engine(engine: str, settings: BacktestOptions) -> None:
     """Raise BookError if an option does not apply to this engine."""
     if engine != "local" and settings.log != "full":
         raise BookError(f"--engine {engine} writes the full log; omit --log {settings.log}")
@@ -163,7 +163,7 @@ def _check_engine(engine: str, settings: Settings) -> None:
         )
 
 
-def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
+def _rehearse(book: Book, settings: BacktestOptions, as_json: bool) -> None:
     """Replay a book through Kafka and print the result."""
     from quorum.replay.progress import replay_progress
     from quorum.storage.rundir import newest_run

@@ -10,11 +10,11 @@ import typer
 
 from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell, tell_kept
 from quorum.replay.progress import run_with_progress
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.measures.metrics import PESSIMISTIC
 from quorum.reports.pages.results import Summary, Unlogged
-from quorum.reports.pages.tear_sheet import Cost, Measured, Result, costs_of, remarks_of, result_of
+from quorum.reports.pages.tear_sheet import Cost, Measured, RunResult, costs_of, remarks_of, result_of
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.book.book import Book
@@ -37,16 +37,16 @@ FULLY_INVESTED_PCT = 100.0
 
 
 @gc_paused(is_lasting=True)
-def run_replay(book: Book, settings: Settings, as_json: bool = False) -> None:
+def run_replay(book: Book, settings: BacktestOptions, as_json: bool = False) -> None:
     """Replay a book with a progress bar and print the result. Exits if Ctrl-C interrupted it."""
-    run = Run(book, settings)
+    run = RunningReplay(book, settings)
     tell(*(f"warning: {each}" for each in run.cautions()))
     summary = run_with_progress(run)
     print_result(run.book, summary, settings, as_json, run.unanswered)
 
 
 def print_result(
-    book: Book, summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()
+    book: Book, summary: Summary | Unlogged, settings: BacktestOptions, as_json: bool, remarks: Sequence[str] = ()
 ) -> None:
     """Print a run's summary and where its report is. Exits if the run was interrupted."""
     folder = newest_run(settings.out)
@@ -61,9 +61,9 @@ def print_result(
         raise typer.Exit(INTERRUPTED)
 
 
-def completed(book: Book, settings: Settings) -> Summary | Unlogged:
+def completed(book: Book, settings: BacktestOptions) -> Summary | Unlogged:
     """Run a backtest with a progress bar, and return its summary without printing it. Exits after Ctrl-C."""
-    summary = run_with_progress(Run(book, settings))
+    summary = run_with_progress(RunningReplay(book, settings))
     tell_kept(settings.out, newest_run(settings.out), RUN_FILES)
     if summary.interrupted:
         raise typer.Exit(INTERRUPTED)
@@ -95,7 +95,7 @@ def _print_summary(book: Book, summary: Summary | Unlogged, folder: Path) -> Non
         say(f"{NOT_AUDITABLE[summary.log].capitalize()}.")
 
 
-def _rows(result: Result, summary: Summary) -> Iterator[tuple[str, ...]]:
+def _rows(result: RunResult, summary: Summary) -> Iterator[tuple[str, ...]]:
     measures = {each.name: each for each in (*result.performance, *result.trading)}
     for name, label in SHOWN.items():
         if name != PESSIMISTIC.name:

@@ -20,7 +20,7 @@ from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     from quorum.reports.luck.significance import Significance
-    from quorum.reports.measures.sweep_outcomes import Outcome
+    from quorum.reports.measures.sweep_outcomes import SweepOutcome
 
 SHOWN = 10
 SHOWN_EARLY = 5
@@ -122,14 +122,14 @@ def sweep(
         fail()
 
 
-def _print_screened(outcomes: Sequence[Outcome]) -> None:
+def _print_screened(outcomes: Sequence[SweepOutcome]) -> None:
     from quorum.reports.measures.sweep_outcomes import ranked
 
     _print_rows(ranked(outcomes)[:SHOWN_EARLY], f"{len(outcomes):,} settings are screened; now proving the best")
     say("")
 
 
-def _print(outcomes: Sequence[Outcome], significance: Significance) -> None:
+def _print(outcomes: Sequence[SweepOutcome], significance: Significance) -> None:
     """Print the significance, the best settings, the settings without effect, and the failures."""
     from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, ranked, sweep_caveats
 
@@ -145,11 +145,11 @@ def _print(outcomes: Sequence[Outcome], significance: Significance) -> None:
     say(*sorted({f"failed: {each.failure}" for each in outcomes if each.failure}))
 
 
-def _print_rows(best: Sequence[Outcome], title: str) -> None:
+def _print_rows(best: Sequence[SweepOutcome], title: str) -> None:
     from quorum.cli.backtest.replay_summary import figure
     from quorum.display.formats import short_labels
 
-    def stopped(outcome: Outcome) -> str:
+    def stopped(outcome: SweepOutcome) -> str:
         if outcome.stopped:
             return outcome.stopped.at[:10]
         return "no" if outcome.fills else "no trade"

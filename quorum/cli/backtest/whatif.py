@@ -16,10 +16,10 @@ from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.printing import print_json, say
 from quorum.connectors.files.consent import admit
 from quorum.connectors.store.protocol import place_of
-from quorum.replay.difference.changes import Change, changed_book, without_voters
+from quorum.replay.difference.changes import WhatIfChange, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
-from quorum.replay.settings import Settings
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book, book_of
@@ -60,10 +60,10 @@ def open_original(source: str, book: str, archive: str | None) -> Iterator[Origi
         *_, newest = (run := RunDir(folder)).events(BOOKS, BookChanged)
         settings, place = book_of(newest.settings), place_of(archive or source)
         require_checked(settings, folder)
-        settings = changed_book(settings, Change())  # the lake may be a stranger's
+        settings = changed_book(settings, WhatIfChange())  # the lake may be a stranger's
         check_code(settings)
         with TemporaryDirectory(prefix="quorum-backtest-") as scratch:
-            inputs = Settings(
+            inputs = BacktestOptions(
                 archive=place,
                 start_ns=next(run.events(BOOKS, BookChanged)).observed_at,
                 end_ns=session.extent.last.at + 1,
@@ -121,7 +121,7 @@ def _book(book: Book, settings: list[str], without: list[str], added: list[str],
     if rule and rule.endswith(".py"):
         file = named_code(Path(rule))
         admit({Path(rule): file})
-    change = Change(settings=assignments(settings), models=voters + added, rule=None if file else rule)
+    change = WhatIfChange(settings=assignments(settings), models=voters + added, rule=None if file else rule)
     try:
         changed = changed_book(book, change, file)
         check_code(changed)

@@ -48,7 +48,7 @@ def answer(
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
     from quorum.cli.backtest.replay_summary import completed
-    from quorum.replay.settings import Settings
+    from quorum.replay.settings import BacktestOptions
     from quorum.storage.book.files import archive_of, load_book
 
     book = load_book(path, overrides, archive)
@@ -57,7 +57,7 @@ def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: 
     with TemporaryDirectory(prefix="quorum-why-not-") as scratch:
         out = Path(scratch) / "run"
         end_ns = None if at is None else at + 7 * NS_PER_DAY  # the log must reach `at` even over a long weekend
-        completed(book, Settings(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False))
+        completed(book, BacktestOptions(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False))
         timeline = read_timeline(out)
     timeline.caveats.append(f"This is a backtest of {path}. For the live book, run `quorum why {book.name}`.")
     return timeline

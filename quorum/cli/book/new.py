@@ -139,9 +139,9 @@ def new(
     if ticker:
         refuse_options(ctx, "--ticker", "instrument", "archive", "like")
         with _naming_all_extras("models,news,stocks" if model else "news,stocks"):
-            from quorum.cli.book.ticker import Request, download_only_prices, write_ticker_book
+            from quorum.cli.book.ticker import TickerOptions, download_only_prices, write_ticker_book
 
-            request = Request(ticker, called, model or [], news or [], start, end)
+            request = TickerOptions(ticker, called, model or [], news or [], start, end)
             if model:
                 refuse_options(ctx, "--ticker with --model", "mode", "rule", "full", "overrides")
                 write_ticker_book(book, name, request, force=force)

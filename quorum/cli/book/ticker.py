@@ -19,8 +19,8 @@ from quorum.cli.model_spending import require_callable
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.sources.edgar import Company, Edgar, short_name
-from quorum.connectors.sources.news import Subject, open_news, usable_sources
-from quorum.connectors.sources.service import NotFoundError, time_at
+from quorum.connectors.sources.news import NewsSubject, open_news, usable_sources
+from quorum.connectors.sources.service import NoDataError, time_at
 from quorum.display.console import fetch_progress
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, BookError, SecretError
@@ -38,7 +38,7 @@ WARM_UP_NS = 400 * NS_PER_DAY
 Line = tuple[str, str]
 
 
-class Request(NamedTuple):
+class TickerOptions(NamedTuple):
     """The options of `quorum new --ticker`, as they were typed. `called` is the value of `--name`."""
 
     ticker: str
@@ -49,7 +49,7 @@ class Request(NamedTuple):
     end: str
 
 
-def write_ticker_book(file: Path, name: str, request: Request, *, force: bool) -> None:
+def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: bool) -> None:
     """Download a ticker's prices, news and statements into `archives/NAME` beside `file`, and write a book for it.
 
     Raises QuorumError, and then writes no book.
@@ -82,7 +82,7 @@ def write_ticker_book(file: Path, name: str, request: Request, *, force: bool) -
     say(file, f"Next: {shlex.join(['quorum', 'replay', str(file)])}   (it shows the price before any model is asked)")
 
 
-def download_only_prices(file: Path, name: str, request: Request, *, force: bool) -> tuple[str, list[str]]:
+def download_only_prices(file: Path, name: str, request: TickerOptions, *, force: bool) -> tuple[str, list[str]]:
     """Download daily prices into archives/NAME beside the file, and return that archive and its instruments."""
     check_new_book(file, force=force)
     ticker, span = parse_ticker(request.ticker), _span(request.start, request.end, PRICES_ONLY_NS)
@@ -122,7 +122,7 @@ def _callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str,
 
 def _news_sources(ticker: Ticker, chosen: Sequence[str]) -> list[str]:
     """Return the chosen sources, or those that have keys, or else GDELT. Raises QuorumError if one cannot be used."""
-    subject = Subject(ticker.base, ticker.base, ticker.is_coin)
+    subject = NewsSubject(ticker.base, ticker.base, ticker.is_coin)
     covering = usable_sources(subject) if ticker.is_coin or ticker.is_us_stock else []
     sources = list(dict.fromkeys(chosen)) or [each for each in covering if each != "gdelt"] or ["gdelt"]
     for source in sources:
@@ -148,7 +148,7 @@ class _Download:
         """Download filings and statements, and return their company. Without one, report why there are none."""
         try:
             company = Edgar().company(self._ticker.base)
-        except (SecretError, NotFoundError) as error:
+        except (SecretError, NoDataError) as error:
             reason = error if isinstance(error, SecretError) else "the SEC lists no company with this ticker"
             self.report.append(("statements", f"none, because {reason}"))
             return None
@@ -162,7 +162,7 @@ class _Download:
 
     def news(self, sources: Sequence[str], instrument: str, called: str) -> None:
         """Download the news. Raises ArchiveError if no source has any."""
-        subject, (since, until), count = Subject(self._ticker.base, called, self._ticker.is_coin), self._span, 0
+        subject, (since, until), count = NewsSubject(self._ticker.base, called, self._ticker.is_coin), self._span, 0
         for source in sources:
             with fetch_progress(f"news from {source}", until - since) as progress:
                 found = download_news(source, subject, self.archive, instrument, self._span, progress)

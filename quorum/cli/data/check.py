@@ -12,7 +12,7 @@ from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 
 if TYPE_CHECKING:
     from quorum.archive.importers.report import Gaps, Outliers
-    from quorum.archive.inspection.data_faults import Found, Overlap, SeriesFound
+    from quorum.archive.inspection.data_faults import DataFaults, Overlap, SeriesFound
 
 MAX_SERIES = 20
 """Above this number of series, those without findings are only counted."""
@@ -54,7 +54,7 @@ def check(
         fail()
 
 
-def _print_found(found: Found) -> None:
+def _print_found(found: DataFaults) -> None:
     from rich.text import Text
 
     rows: list[tuple[str | Text, ...]] = []
@@ -90,7 +90,7 @@ def series_name(key: str, kind: str, interval_ns: int) -> str:
     return f"{printable(key)} {kind}{length}"
 
 
-def _problems(found: Found) -> Iterator[str]:
+def _problems(found: DataFaults) -> Iterator[str]:
     """Yield a phrase with the count of each kind of fault."""
     gaps = [each.gaps for each in found.series if each.gaps] + [each.gaps for each in found.together]
     counts = (

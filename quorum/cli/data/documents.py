@@ -6,7 +6,7 @@ from pathlib import Path
 
 from quorum.cli.printing import interruptible, say, tell
 from quorum.connectors.documents.embeddings import worst_cost
-from quorum.connectors.documents.files import Stated, read_documents
+from quorum.connectors.documents.files import DocumentFields, read_documents
 from quorum.connectors.documents.library import Library
 from quorum.display.console import counted_progress
 from quorum.display.formats import moment
@@ -23,7 +23,7 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
     embedding model. With `dry`, only the counts and the cost are printed.
     """
     found = (file for path in paths for file in (sorted(path.rglob("[!.]*")) if path.is_dir() else [path]))
-    read = [each for file in found if not file.is_dir() for each in read_documents(file, Stated(*stated))]
+    read = [each for file in found if not file.is_dir() for each in read_documents(file, DocumentFields(*stated))]
     documents = [kept for each in read if (kept := screened(each, tell)).passages]
     if not documents:
         raise ArchiveError(f"{paths[0]}: has no usable document; nothing was written")

@@ -18,9 +18,9 @@ from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.archive.backfill.progress import BackfillRequest
-    from quorum.archive.backfill.run import Outcome, Progress
+    from quorum.archive.backfill.run import BackfillResult, Progress
     from quorum.archive.instruments.definition import Facts
-    from quorum.archive.instruments.evidence import Evidence
+    from quorum.archive.instruments.evidence import ImportEvidence
     from quorum.connectors.store.protocol import Store
 
 SETTLED_MIN = 1
@@ -101,7 +101,7 @@ def download(
     """
     from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.importers.settings import check_instrument, parse_interval
-    from quorum.archive.instruments.evidence import Evidence
+    from quorum.archive.instruments.evidence import ImportEvidence
     from quorum.schemas.base import NS_PER_MIN
 
     now_ns = time.time_ns()
@@ -149,7 +149,7 @@ def download(
     )
     if request.since_ns >= request.until_ns:
         raise ArchiveError(f"--since {since}: must be before the end ({until or 'a minute ago'})")
-    _download_market(request, into, Evidence(stated_values(define)))
+    _download_market(request, into, ImportEvidence(stated_values(define)))
 
 
 def _source(what: str, given: str) -> str:
@@ -168,7 +168,7 @@ def _download_published(
     what: str, source: str, symbol: str, span_ns: tuple[int, int], into: str, *, name: str, instrument: str
 ) -> None:
     from quorum.archive.backfill import published
-    from quorum.connectors.sources.news import Subject
+    from quorum.connectors.sources.news import NewsSubject
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
     from quorum.schemas.base import base_of
@@ -176,7 +176,7 @@ def _download_published(
     store = open_store(into)
     with interruptible(f"finished periods are in {into}; repeat the command to resume"):
         if what == "news":
-            subject = Subject(base_of(symbol), name, is_coin="/" in symbol)
+            subject = NewsSubject(base_of(symbol), name, is_coin="/" in symbol)
             with fetch_progress(symbol, span_ns[1] - span_ns[0]) as progress:
                 coverage = published.download_news(source, subject, store, instrument or symbol, span_ns, progress)
         elif what == "filings":
@@ -206,7 +206,7 @@ def _instrument_of(symbol: str, store: Store) -> str:
     return found[0]
 
 
-def _download_market(request: BackfillRequest, into: str, evidence: Evidence) -> None:
+def _download_market(request: BackfillRequest, into: str, evidence: ImportEvidence) -> None:
     import asyncio
 
     from quorum.archive.backfill.run import define_market
@@ -236,15 +236,15 @@ def _download_stock(
         tell(f"warning: the {action} of {day} is left out; import what holders got as a corporate action")
 
 
-async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> tuple[Outcome, Facts]:
-    from quorum.archive.backfill.exchange_history import Venue, connect
+async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> tuple[BackfillResult, Facts]:
+    from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
     from quorum.archive.backfill.run import backfill
 
-    async with Venue(connect(request.exchange), request.symbol) as venue:
+    async with ExchangeMarket(connect(request.exchange), request.symbol) as venue:
         return await backfill(venue, store, request, progress), venue.facts()
 
 
-def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
+def _rows(outcome: BackfillResult, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
     from quorum.archive.importers.report import WIDENED
     from quorum.connectors.external_data import utc
     from quorum.connectors.store.ranges import merged

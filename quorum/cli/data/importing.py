@@ -23,8 +23,8 @@ from quorum.schemas.errors import ArchiveError
 from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
-    from quorum.archive.importers.report import Report
-    from quorum.archive.importers.settings import Kind, Settings
+    from quorum.archive.importers.report import ImportReport
+    from quorum.archive.importers.settings import ImportSettings, Kind
 
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -152,10 +152,10 @@ def import_(
     come from the same source. Nothing is written if a file is unreadable, would lose too many rows or would mix
     symbols, or if you give an option that has no effect.
     """
-    from quorum.archive.importers.settings import Settings, parse_interval
+    from quorum.archive.importers.settings import ImportSettings, parse_interval
 
     has_kind = len(paths) > 1 and str(paths[0]) in KINDS
-    settings = Settings(
+    settings = ImportSettings(
         kind=cast("Kind", str(paths[0])) if has_kind else "auto",
         instrument=instrument,
         define=stated_values(define),
@@ -179,7 +179,7 @@ def import_(
     if has_kind and str(paths[0]) == "documents":
         from quorum.cli.data.documents import import_documents
 
-        if as_json or settings != Settings(kind=settings.kind, key=key, source=source):
+        if as_json or settings != ImportSettings(kind=settings.kind, key=key, source=source):
             raise ArchiveError("documents take only --into, --key, --source, --known-at, --embeddings and --check")
         return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check)
     if known_at or embeddings:
@@ -187,7 +187,7 @@ def import_(
     return _asking(partial(_import, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
 
 
-def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
+def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings) -> None:
     """Try an import, and on a terminal try again with the answer to what the files do not tell."""
     from msgspec.structs import replace
 
@@ -205,12 +205,12 @@ def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
             settings = replace(settings, **{missing.field: value})
 
 
-def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
+def _import(files: list[Path], into: Path, settings: ImportSettings, *, dry: bool, as_json: bool) -> None:
     """Import the files, and print each report as it is ready."""
     from quorum.archive.importers.report import findings_in_words
     from quorum.archive.importers.run import import_files
 
-    reports: list[Report] = []
+    reports: list[ImportReport] = []
     with interruptible("files reported above are completely imported"), _progress(files) as progress:
         for report in import_files(files, into, settings, dry=dry, progress=progress):
             reports.append(report)
@@ -253,7 +253,7 @@ def _files(paths: list[Path]) -> list[Path]:
     return files
 
 
-def _warnings(reports: list[Report]) -> Iterator[str]:
+def _warnings(reports: list[ImportReport]) -> Iterator[str]:
     """Yield warnings that follow only from all files together. Raises ArchiveError if all are empty."""
     empty = [report.source for report in reports if not report.rows_read and report.kind != "actions"]
     if empty and len(empty) == len(reports):
@@ -275,7 +275,7 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
             return
 
 
-def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
+def _mixed_lengths(reports: list[ImportReport], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
     from quorum.archive.importers.previous_imports import PreviousImports
 
@@ -284,7 +284,7 @@ def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
         yield from mixed_lengths(each for each in PreviousImports(into).bar_lengths() if each[0] in keys)
 
 
-def _unpriced(reports: list[Report], into: Path) -> Iterator[str]:
+def _unpriced(reports: list[ImportReport], into: Path) -> Iterator[str]:
     """Yield a warning if funding rates or corporate actions are stored under other names than all prices."""
     from quorum.storage.book.definitions import definitions_in
 
@@ -316,9 +316,9 @@ def _skew(text: str) -> int | Literal["auto"]:
 @contextmanager
 def _progress(paths: list[Path]) -> Iterator[Callable[[Path], Callable[[int], None]]]:
     """Draw a progress bar of bytes read, and yield a function that returns a file's progress callback."""
-    from quorum.display.console import Bar
+    from quorum.display.console import ProgressBar
 
-    with Bar() as bar:
+    with ProgressBar() as bar:
         total = sum(path.stat().st_size for path in paths if path.is_file())
         task = bar.add_task("", total=total)
 
@@ -329,7 +329,7 @@ def _progress(paths: list[Path]) -> Iterator[Callable[[Path], Callable[[int], No
         yield of
 
 
-def _line(report: Report) -> str:
+def _line(report: ImportReport) -> str:
     """Return the report of one file as a single line."""
     from quorum.connectors.external_data import printable
 
@@ -341,25 +341,25 @@ def _line(report: Report) -> str:
     return f"{printable(report.source)}: {_recognized(report)}; {rows}, {report.first} to {report.last}"
 
 
-def _recognized(report: Report) -> str:
+def _recognized(report: ImportReport) -> str:
     length = f" of {formats.span(report.interval_ns)}" if report.interval_ns else ""
     return f"{report.format} with {report.kind}{length}: {_shortened(report.keys)}"
 
 
-def _sum(reports: list[Report], into: Path, *, dry: bool) -> str:
+def _sum(reports: list[ImportReport], into: Path, *, dry: bool) -> str:
     """Return one line that sums up the reports of many files."""
     imported, dropped = (sum(getattr(report, name) for report in reports) for name in ("rows_kept", "rows_dropped"))
     where = "nothing was written" if dry else f"`quorum data check {into}` finds gaps between the files"
     return f"{len(reports):,} sources: {imported:,} rows kept, {dropped:,} dropped; {where}"
 
 
-def _fate(report: Report, into: Path, *, dry: bool) -> str:
+def _fate(report: ImportReport, into: Path, *, dry: bool) -> str:
     if dry or not report.rows_kept:
         return f"{'checked only' if dry else 'no rows were kept'}: nothing was written"
     return f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
 
 
-def _rows(report: Report) -> Iterator[tuple[str, str]]:
+def _rows(report: ImportReport) -> Iterator[tuple[str, str]]:
     from quorum.archive.importers.report import WIDENED
 
     yield "recognized", _recognized(report)

@@ -12,7 +12,7 @@ from typing import IO, Any, Literal
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.archive.sql.database import Answer
+from quorum.archive.sql.database import QueryResult
 from quorum.cli.printing import print_table
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.output import data_output
@@ -22,7 +22,7 @@ CELL_CHARS = 120
 """Maximum length of a table cell, in characters; other formats truncate nothing."""
 
 
-def write(answer: Answer, form: Literal["table", "csv", "json", "parquet"], out: Path | None, limit: int) -> None:
+def write(answer: QueryResult, form: Literal["table", "csv", "json", "parquet"], out: Path | None, limit: int) -> None:
     """Write a SQL query's result to the file `out`, or else to standard output. Raises ArchiveError if that fails.
 
     `limit` caps the rows of the format `table` only.
@@ -43,7 +43,7 @@ def write(answer: Answer, form: Literal["table", "csv", "json", "parquet"], out:
         raise ArchiveError(f"{out or 'standard output'}: cannot be written: {error}") from None
 
 
-def _table(answer: Answer, stream: IO[str], limit: int) -> None:
+def _table(answer: QueryResult, stream: IO[str], limit: int) -> None:
     rows = list(answer.first(limit + 1))
     print_table(answer.names, (list(map(_cell, row)) for row in rows[:limit]), file=stream)
     more = "; there are more: use --limit N, or --format csv for all" if len(rows) > limit else ""
@@ -57,14 +57,14 @@ def _cell(value: object) -> str:
     return shown if len(shown) <= CELL_CHARS else f"{shown[: CELL_CHARS - 1]}…"
 
 
-def _csv(answer: Answer, stream: IO[str], _: int) -> None:
+def _csv(answer: QueryResult, stream: IO[str], _: int) -> None:
     writer = csv.writer(stream, lineterminator="\n")
     writer.writerow(answer.names)
     for row in answer.rows():
         writer.writerow(["" if value is None else _plain(value) for value in row])
 
 
-def _json(answer: Answer, stream: IO[str], _: int) -> None:
+def _json(answer: QueryResult, stream: IO[str], _: int) -> None:
     for row in answer.rows():
         values = {name: _json_value(value) for name, value in zip(answer.names, row, strict=True)}
         stream.write(json.dumps(values, ensure_ascii=False) + "\n")
@@ -73,7 +73,7 @@ def _json(answer: Answer, stream: IO[str], _: int) -> None:
 _FORMS = {"table": _table, "csv": _csv, "json": _json}
 
 
-def _parquet(answer: Answer, out: str) -> None:
+def _parquet(answer: QueryResult, out: str) -> None:
     reader = answer.batches()
     with pq.ParquetWriter(out, reader.schema, compression="zstd") as writer:
         for batch in reader:

@@ -15,7 +15,7 @@ from quorum.cli.printing import say, tell
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.schemas.book.account import Account
+    from quorum.schemas.book.account import AccountSettings
     from quorum.schemas.book.book import Book
     from quorum.streams.hosting.process import Process
     from quorum.streams.ops.changes import Start
@@ -42,7 +42,9 @@ class EmbeddedOptions(NamedTuple):
     cannot_withdraw: bool = False
 
 
-def run_embedded(book: Book, options: EmbeddedOptions, priced_like: Mapping[str, Account] | None = None) -> None:
+def run_embedded(
+    book: Book, options: EmbeddedOptions, priced_like: Mapping[str, AccountSettings] | None = None
+) -> None:
     """Start or continue a book, and run it until a signal comes. Raises QuorumError if it cannot start.
 
     `priced_like` has the accounts of a book that is only simulated. They still say where its prices come from.

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import tell
 from quorum.cli.serve import announce
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.streams.hosting.process import Process
 from quorum.streams.supervisor.monitoring.pages import LOCAL
 
 if TYPE_CHECKING:
-    from quorum.api.served_books import Sources
+    from quorum.api.served_books import ServedBooks
 
 
 def add_feeds(
@@ -24,7 +24,7 @@ def add_feeds(
     books: Sequence[Book],
     file: Path | None,
     url: str = "",
-    priced_like: Mapping[str, Account] | None = None,
+    priced_like: Mapping[str, AccountSettings] | None = None,
 ) -> None:
     """Add the feeds of a file and those that the books imply; see `FeedPlan`. Raises FeedError if one cannot start."""
     from quorum.connectors.feeds.from_instruments import TEST_VENUE, unfed
@@ -44,13 +44,13 @@ def add_feeds(
 
 
 def add_page(
-    process: Process, port: int | None, show: Callable[[Sources], None] = lambda _: None
+    process: Process, port: int | None, show: Callable[[ServedBooks], None] = lambda _: None
 ) -> Callable[[], None]:
     """Add the web UI and the API on this machine, and return a function that prints their link.
 
     Without a port, they take the usual one, or else a free one. Raises QuorumError if the address cannot be used.
     """
-    from quorum.api.embedded_server import Page
+    from quorum.api.embedded_server import EmbeddedServer
     from quorum.api.security.access import access_of
     from quorum.api.server import listen
 
@@ -62,5 +62,5 @@ def add_page(
             raise
         listener = listen(LOCAL, 0)
     process.opened.enter_context(listener)
-    process.parts["page"] = lambda: Page(process.event_log, access, listener, show)
+    process.parts["page"] = lambda: EmbeddedServer(process.event_log, access, listener, show)
     return lambda: announce(access, LOCAL, listener.getsockname()[1])

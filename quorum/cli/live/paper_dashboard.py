@@ -17,7 +17,7 @@ from rich.table import Table
 from rich.text import Text
 
 from quorum.api.routes.overview import health_of
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.cli.live.status_table import money_style, signed, style_of
 from quorum.cli.printing import say
 from quorum.display.console import Console
@@ -86,12 +86,12 @@ class Terminal:
     def flush(self) -> None:
         """Nothing is buffered."""
 
-    def show(self, sources: Sources) -> None:
+    def show(self, sources: ServedBooks) -> None:
         """Show what has happened since the last call, and the present state."""
         with suppress(OSError):  # a closed pipe or a full disk must not take the API down, whose thread this is
             self._show(sources)
 
-    def _show(self, sources: Sources) -> None:
+    def _show(self, sources: ServedBooks) -> None:
         for source, timeline in sources.live().items():
             if (status := health_of(sources, source)) is None:
                 continue

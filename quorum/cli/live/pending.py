@@ -26,7 +26,7 @@ from quorum.streams.ops.book_view import BookView, trade_of
 from quorum.streams.workers.sequencer.registry import loaded_registry
 
 if TYPE_CHECKING:
-    from quorum.cli.lessons import History
+    from quorum.cli.lessons import TradesAndLessons
 
 
 APPROVALS = {"trade": "confirm", "text": "accept", "lesson": "approve"}
@@ -121,7 +121,7 @@ def _view(book: str, kinds: Collection[str]) -> BookView:
         return watcher.overview.books.get(book) or BookView(book=book)
 
 
-def _live_history(book: str, *, is_required: bool) -> History | None:
+def _live_history(book: str, *, is_required: bool) -> TradesAndLessons | None:
     """Return a live book's trades and open lessons; None if it does not learn, unless they are required."""
     if not is_required and not any(
         each.name == book and each.lessons.learn for each in loaded_registry(log_of(book)).books
@@ -136,7 +136,7 @@ def _live_history(book: str, *, is_required: bool) -> History | None:
         raise BookError(f"the lessons of {book} cannot be read: {error}{advice}") from None
 
 
-def _run_history(folder: Path, *, is_required: bool) -> History | None:
+def _run_history(folder: Path, *, is_required: bool) -> TradesAndLessons | None:
     """Return a run's trades and lessons; None if its book did not learn, unless they are required."""
     from quorum.cli.lessons import of_run
     from quorum.storage.rundir import open_run
@@ -191,7 +191,7 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
         say(f"no {' or '.join(kinds)} of {book} waits for a person")
 
 
-def _document(history: History | None) -> dict[str, object]:
+def _document(history: TradesAndLessons | None) -> dict[str, object]:
     if history is None:
         return {}
     from quorum.reports.pages.lessons import win_rates

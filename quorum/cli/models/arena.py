@@ -78,13 +78,15 @@ def arena(
     from quorum.cli.backtest.matrix import pool_of
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
-    from quorum.research.arena.entrants import PROTOCOLS, Entries, field_of
+    from quorum.research.arena.entrants import PROTOCOLS, ArenaOptions, field_of
     from quorum.storage.book.files import cassette_of
     from quorum.storage.study import newest_study
 
     cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
-    field = field_of(book, Entries(model or (), prompt or (), samples, protocol, overrides or (), archive, start, end))
+    field = field_of(
+        book, ArenaOptions(model or (), prompt or (), samples, protocol, overrides or (), archive, start, end)
+    )
     contest = Contest(field, _cutoffs(field.book, cutoff), questions)
     for name in (test.model for test in contest.memory_tests if not test.after.cases):
         tell(f"too little data follows the cut-off of {name!r}, so only its recall is tested")

@@ -13,7 +13,7 @@ from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.reports.measures.calibration import Calibration
-    from quorum.reports.measures.scorecard import Score
+    from quorum.reports.measures.scorecard import PredictionScore
 
 
 SPLITS = ("instrument", "timeframe", "regime")
@@ -57,7 +57,7 @@ def calibration(
         say("no predictions to evaluate: no BUY or SELL has reached its horizon")
 
 
-def _print(found: dict[str, Calibration], card: list[Score]) -> None:
+def _print(found: dict[str, Calibration], card: list[PredictionScore]) -> None:
     from quorum.reports.measures.scorecard import CAUTION, HEADINGS
     from quorum.schemas.events.accounting import VOTE_NAME
 

@@ -12,7 +12,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
-    from quorum.reports.dataset import Manifest
+    from quorum.reports.dataset import DatasetManifest
 
 DEFAULT_SHARE = 0.1
 
@@ -62,7 +62,7 @@ def export(
     say(out / "manifest.json")
 
 
-def _print(manifest: Manifest) -> None:
+def _print(manifest: DatasetManifest) -> None:
     """Print the number of lines per file, model and label."""
     from quorum.reports.dataset import LABELS
 

@@ -42,7 +42,7 @@ def record(
     """
     from quorum.archive.reader.archive import open_archive
     from quorum.replay.cassette.batches import submitted
-    from quorum.replay.cassette.find_questions import Span, asked_outside, record_span, unanswered, unusable
+    from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside, record_span, unanswered, unusable
     from quorum.replay.cassette.find_questions import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
@@ -54,7 +54,7 @@ def record(
         raise BookError(f"{book}: uses only offline voters, so there is nothing to record")
     if not (cassette := cassette or cassette_of(read, book)):
         raise BookError(f"{book}: names no cassette; add --cassette DIR, or set replay.cassette")
-    span = Span(archive_of(read, book, archive), *period_of(read, parse_span(start, end)))
+    span = ArchiveSpan(archive_of(read, book, archive), *period_of(read, parse_span(start, end)))
     source = open_archive(span.archive, read, span.start_ns, span.end_ns)
     tell(*(f"warning: {each}" for each in (*of_text_keys(read, source), *of_web_search(read).values())))
     if estimate:

@@ -17,12 +17,12 @@ from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.time_span import parse_span, parse_time
 
 if TYPE_CHECKING:
-    from quorum.research.learning.boost.train import Examples, Period
-    from quorum.research.learning.card import Metric
+    from quorum.research.learning.boost.train import Examples, WalkForwardPeriod
+    from quorum.research.learning.card import Measurement
     from quorum.research.learning.data.examples import Kind
     from quorum.research.learning.evaluation.evaluate import Evaluation
     from quorum.research.learning.evaluation.scores import Table
-    from quorum.research.learning.lora.settings import Settings
+    from quorum.research.learning.lora.settings import LoraSettings
 
 MS_PER_MIN = 60_000
 WEEK_MIN = 7 * 24 * 60
@@ -180,7 +180,7 @@ def _print_scores(table: Table) -> None:
         say("")
 
 
-def _cell(metric: Metric, cases: int) -> str:
+def _cell(metric: Measurement, cases: int) -> str:
     value, low, high = (
         f"{each:z.{0 if metric.high >= WHOLE_FROM else 3}f}" for each in (metric.value, metric.low, metric.high)
     )
@@ -237,18 +237,20 @@ def lora(
 
     Example: quorum models train lora --from smol-3fa9c2d1 --data nightly/examples --out nightly/model
     """
-    from quorum.research.learning.lora.settings import Settings
+    from quorum.research.learning.lora.settings import LoraSettings
 
     if bool(base) == bool(version):
         raise BookError("give either --base, to train a new model, or --from, to train a version again")
     if version:
-        refuse_options(ctx, "--from, which keeps the version's settings", *set(Settings.__struct_fields__) - {"take"})
+        refuse_options(
+            ctx, "--from, which keeps the version's settings", *set(LoraSettings.__struct_fields__) - {"take"}
+        )
         _retrain(version, registry, data, out, take, threads)
         return
     refuse_options(ctx, "--base", "registry")
     if not 0 < learning_rate <= 1:
         raise BookError(f"--learning-rate {learning_rate} must be above 0 and at most 1; try 0.0005")
-    settings = Settings(
+    settings = LoraSettings(
         seed=seed,
         rank=rank,
         alpha=alpha,
@@ -292,21 +294,21 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
     )
 
 
-def train_and_print(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> bool:
+def train_and_print(base: str, data: Path, out: Path, settings: LoraSettings, threads: int | None) -> bool:
     """Train a LoRA adapter on the model `base`, and print the progress and where the result is.
 
     Return whether a GGUF file and a model card were written, which not every base model allows.
     """
-    from quorum.display.console import Bar
-    from quorum.research.learning.lora.loop import Progress
+    from quorum.display.console import ProgressBar
+    from quorum.research.learning.lora.loop import TrainingProgress
     from quorum.research.learning.lora.serving import MERGED
     from quorum.research.learning.lora.settings import best_of
     from quorum.research.learning.lora.train import CURVES, train_lora
 
-    with Bar() as bar:
+    with ProgressBar() as bar:
         task = bar.add_task("training", total=None)
 
-        def on_step(now: Progress) -> None:
+        def on_step(now: TrainingProgress) -> None:
             bar.update(task, completed=now.step, total=now.steps)
             if now.checks and (check := now.checks[-1]).step == now.step:
                 losses = f"loss {check.train_loss:.3f} in training, {check.validation_loss:.3f} in validation"
@@ -372,8 +374,8 @@ def boost(
     from quorum.cli.backtest.replay_summary import run_replay
     from quorum.connectors.files.code import read_code
     from quorum.connectors.files.consent import claiming, gets_keys, vouch_for
-    from quorum.display.console import Bar
-    from quorum.replay.settings import Settings
+    from quorum.display.console import ProgressBar
+    from quorum.replay.settings import BacktestOptions
     from quorum.research.books import without_votes
     from quorum.research.feature_table import FeatureRows
     from quorum.research.learning.boost import train
@@ -387,7 +389,7 @@ def boost(
     source = archive_of(plain, book, archive)
     data, features = open_archive(source, plain, start_ns, end_ns), FeatureRows(plain, untrained)
     examples = train.examples_of(features, data, horizon)
-    with Bar() as bar:
+    with ProgressBar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))
     with claiming([] if any(out.glob("*.py")) else [out]):
         save(out, untrained.source, plain, examples, periods, seed)
@@ -395,12 +397,12 @@ def boost(
     rule = read_code(out / RULE)
     trained = build_book(without_votes(settings, vouch_for(rule) if gets_keys(untrained) else rule), book)
     since_ns = int(periods[0].since) * NS_PER_S
-    run_replay(trained, Settings(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns))
+    run_replay(trained, BacktestOptions(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns))
     say("Each period of this backtest was traded by a model that knew only earlier outcomes.")
     say(f"To trade it, set strategy.rule to {out / RULE}, and keep bars of {plain.features.bar_s} s")
 
 
-def _print_periods(examples: Examples, periods: Sequence[Period]) -> None:
+def _print_periods(examples: Examples, periods: Sequence[WalkForwardPeriod]) -> None:
     from quorum.display.formats import day
     from quorum.research.learning.boost.folder import hit_rates
     from quorum.schemas.base import NS_PER_S

@@ -92,9 +92,9 @@ def key(operator: Operator = "") -> None:
 
 
 def _issue(name: str, scope: list[str], days: int, sign_as: str) -> None:
-    from quorum.api.security.credentials import SCOPES, Credentials
+    from quorum.api.security.credentials import SCOPES, CredentialFolder
 
-    asked, credentials = {one_of(sorted(SCOPES), each, "scope") for each in scope}, Credentials()
+    asked, credentials = {one_of(sorted(SCOPES), each, "scope") for each in scope}, CredentialFolder()
     _check_names(name, sign_as)
     if any(each.name == name and each.kind == "token" for each in credentials.all()):
         raise QuorumError(f"the token {name} exists; choose another name, or run `quorum ops token {name} --revoke`")
@@ -103,32 +103,32 @@ def _issue(name: str, scope: list[str], days: int, sign_as: str) -> None:
 
 def _link(name: str, url: str, sign_as: str, *, read_only: bool, may_spend: bool) -> None:
     from quorum.api.security.access import origin_of
-    from quorum.api.security.credentials import PERSONAL, READ_ONLY, USUAL, Credentials
+    from quorum.api.security.credentials import PERSONAL, READ_ONLY, USUAL, CredentialFolder
 
     holder = name or getpass.getuser()
     _check_names(holder, sign_as)
     signer = sign_as or ("" if name else holder)
     scopes = READ_ONLY if read_only else PERSONAL if may_spend else USUAL
-    say(Credentials().link(origin_of(url), holder, scopes, signer))
+    say(CredentialFolder().link(origin_of(url), holder, scopes, signer))
 
 
 def _list() -> None:
-    from quorum.api.security.credentials import Credentials
+    from quorum.api.security.credentials import CredentialFolder
 
     lines = [
         f"{each.name:<16} {each.kind:<7}  until {datetime.fromtimestamp(each.expires_s, UTC):%Y-%m-%d %H:%M} UTC  "
         f"{','.join(sorted(each.scopes))}{f'  signs as {each.signs_as}' if each.signs_as else ''}\n"
-        for each in Credentials().all()
+        for each in CredentialFolder().all()
     ]
     sys.stdout.write("".join(lines) or "nobody has access; see `quorum ops token --help`\n")
 
 
 def _revoke(name: str) -> None:
-    from quorum.api.security.credentials import Credentials
+    from quorum.api.security.credentials import CredentialFolder
 
     if not name:
         raise QuorumError("--revoke needs a NAME; `quorum ops token` lists the names")
-    if not Credentials().revoke(name):
+    if not CredentialFolder().revoke(name):
         raise QuorumError(f"no token, link or session is named {name!r}; see `quorum ops token`")
     say(f"{name} no longer has access")
 

@@ -21,7 +21,7 @@ from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.streams.transports.kafka.settings import Kafka
-    from quorum.testkit.conformance.requirements import Finding
+    from quorum.testkit.conformance.requirements import RequirementResult
 
 SHOWN_BREACHES = 5
 """Maximum number of breaches printed per requirement; --json prints all."""
@@ -54,7 +54,7 @@ def conformance(
     Example: quorum venue conformance btc.yaml --run "quorum ops worker executor"
     """
     from quorum.storage.book.files import load_book
-    from quorum.testkit.conformance.player import Settings
+    from quorum.testkit.conformance.player import ConformanceSettings
     from quorum.testkit.conformance.requirements import judge
     from quorum.testkit.conformance.script import play
     from quorum.testkit.conformance.stage import KafkaStage, stage_topics
@@ -62,7 +62,7 @@ def conformance(
     if run:
         refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")
     read = load_book(book, overrides)
-    settings = Settings(
+    settings = ConformanceSettings(
         price=amount("--price", price), quantity=amount("--quantity", quantity, may_be_zero=True), wait_s=wait
     )
     with stage_topics(cluster()) as kafka, _executor(kafka, run, restart_command) as restart:
@@ -111,7 +111,7 @@ def _call(command: Sequence[str], environment: dict[str, str]) -> None:
         raise QuorumError(f"--restart-command {shlex.join(command)}: {error}") from None
 
 
-def print_findings(findings: Sequence[Finding]) -> None:
+def print_findings(findings: Sequence[RequirementResult]) -> None:
     """Print a table of the requirements, then each breach with its record, escaped."""
     from rich.text import Text
 

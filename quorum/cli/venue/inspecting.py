@@ -20,7 +20,7 @@ from quorum.schemas.errors import BookError
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.event_log import EventLog
-    from quorum.streams.workers.executor.driver import Log
+    from quorum.streams.workers.executor.driver import ExecutorLog
 
 
 def check(
@@ -135,7 +135,7 @@ def _book_missed(book: Book, name: str, url: str, event_log: EventLog, statement
 
 
 @contextmanager
-def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[Log]:
+def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[ExecutorLog]:
     """Become the only writer of an account's fills: by the folder's lock, or on Kafka by fencing off the executor."""
     from quorum.connectors.venues.credentials import credentials_of, signing_secret
     from quorum.streams.transports.embedded.executor import DriverLog

@@ -61,7 +61,7 @@ def simulate(
     from quorum.testkit.venue.pushes import pushes_at
     from quorum.testkit.venue.server import serve
     from quorum.testkit.venue.simulation import Simulation
-    from quorum.testkit.venue.tws import Gateway
+    from quorum.testkit.venue.tws import IbGateway
 
     if not fee_bps + volatility_pct >= 0:
         raise VenueError("--fee-bps and --volatility-pct must be numbers")
@@ -77,7 +77,7 @@ def simulate(
     )
     with ExitStack() as stack:
         try:
-            if isinstance(simulation.dialect, Gateway):  # TWS does not speak HTTP
+            if isinstance(simulation.dialect, IbGateway):  # TWS does not speak HTTP
                 url = stack.enter_context(simulation.dialect.serve(port))
                 control = stack.enter_context(serve(simulation.answer))
             else:

@@ -58,21 +58,21 @@ _Decided = (
 _Verdict = verdicts.VerdictGiven | verdicts.VerdictFailed
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True):
+class DescribedEvent(msgspec.Struct, frozen=True, kw_only=True):
     """An event with a sentence that describes it. Both may quote untrusted text, such as news."""
 
     event: Event
     sentence: str
 
 
-class Step(Entry, frozen=True, kw_only=True):
+class CauseStep(DescribedEvent, frozen=True, kw_only=True):
     """One event in a chain of causes or effects, with its distance from the event that is being explained."""
 
     depth: int
     """Distance from the event in question. A step belongs to the nearest step above it with a smaller depth."""
 
 
-class Prompt(msgspec.Struct, frozen=True, kw_only=True):
+class ShownPrompt(msgspec.Struct, frozen=True, kw_only=True):
     """A question as a language model reads it."""
 
     asked: str
@@ -82,31 +82,31 @@ class Prompt(msgspec.Struct, frozen=True, kw_only=True):
     user: str
 
 
-class Chain(msgspec.Struct, frozen=True, kw_only=True):
+class CauseChain(msgspec.Struct, frozen=True, kw_only=True):
     """Why an event happened, and what came of it."""
 
-    causes: list[Step]
+    causes: list[CauseStep]
     """The event itself, then its causes, depth first. A cause that several steps share appears once."""
-    effects: list[Entry]
+    effects: list[DescribedEvent]
     """In log order."""
-    prompts: list[Prompt]
+    prompts: list[ShownPrompt]
     missing: list[str]
     """Ids of causes that this log does not have."""
 
 
-def entry_of(timeline: Timeline, event: Event) -> Entry:
+def entry_of(timeline: Timeline, event: Event) -> DescribedEvent:
     """Pair an event with a plain sentence that describes it."""
     sentence = ("Refused: " if timeline.is_refused(event) else "") + describe(event)
     withheld = _WITHHELD.get(type(event))
-    return Entry(event=msgspec.structs.replace(event, **withheld) if withheld else event, sentence=sentence)
+    return DescribedEvent(event=msgspec.structs.replace(event, **withheld) if withheld else event, sentence=sentence)
 
 
-def chain_of(timeline: Timeline, event: Event) -> Chain:
+def chain_of(timeline: Timeline, event: Event) -> CauseChain:
     """Return the causes and the effects of an event."""
     causes, missing = _walk(timeline, event, _causes)
     effects, _ = _walk(timeline, event, _effects)
     questions = (step.event for step in causes if isinstance(step.event, verdicts.QuestionAsked))
-    return Chain(
+    return CauseChain(
         causes=causes,
         effects=[entry_of(timeline, each) for each in sorted((step.event for step in effects[1:]), key=log_order)],
         prompts=[prompt for asked in questions for prompt in _prompts(asked)],
@@ -114,21 +114,22 @@ def chain_of(timeline: Timeline, event: Event) -> Chain:
     )
 
 
-def _prompts(asked: verdicts.QuestionAsked) -> list[Prompt]:
+def _prompts(asked: verdicts.QuestionAsked) -> list[ShownPrompt]:
     """Return the different prompts that the models of a question got."""
     readers: dict[tuple[str, str], list[str]] = {}
     for request in asked.requests():
         readers.setdefault(render(request)[:2], []).append(request.model)
     return [
-        Prompt(asked=asked.id, models=models, system=system, user=user) for (system, user), models in readers.items()
+        ShownPrompt(asked=asked.id, models=models, system=system, user=user)
+        for (system, user), models in readers.items()
     ]
 
 
 def _walk(
     timeline: Timeline, start: Event, links: Callable[[Timeline, Event], Iterator[Event | str]]
-) -> tuple[list[Step], list[str]]:
+) -> tuple[list[CauseStep], list[str]]:
     """Return the events that can be reached from `start`, depth first, and the ids that were not found."""
-    steps: dict[tuple[type[Event], str], Step] = {}
+    steps: dict[tuple[type[Event], str], CauseStep] = {}
     missing: dict[str, None] = {}
     pending: list[tuple[Event | str, int]] = [(start, 0)]
     while pending and len(steps) < MAX_STEPS:
@@ -137,7 +138,7 @@ def _walk(
             missing[event] = None
         elif (type(event), event.id) not in steps:
             entry = entry_of(timeline, event)
-            steps[type(event), event.id] = Step(event=entry.event, sentence=entry.sentence, depth=depth)
+            steps[type(event), event.id] = CauseStep(event=entry.event, sentence=entry.sentence, depth=depth)
             pending += [(each, depth + 1) for each in links(timeline, event)][::-1]
     return list(steps.values()), list(missing)
 

@@ -25,7 +25,7 @@ Marks = Collection[bytes]
 _INPUTS = frozenset(topic.name for topic in TOPICS if topic.is_input)
 
 
-class Span(NamedTuple):
+class SearchSpan(NamedTuple):
     """Time range of a search, from `lo` to `hi` in ns, both included."""
 
     lo: int
@@ -40,7 +40,7 @@ class Finder(Protocol):
         """What messages call the run, cassette or lake that is searched."""
         ...
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types whose JSON contains one of the byte patterns in `marks`, in stored order.
 
         The types must belong to one topic. `span` limits `observed_at`, but an implementation may ignore it. Raises
@@ -66,7 +66,7 @@ class RunFinder:
         self.where = str(root)
         self.run = RunDir(root)
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         topic = TOPIC_OF[types[0]]
         return self.run.holding(JOURNAL if topic in _INPUTS else topic, marks, *types)
 
@@ -81,7 +81,7 @@ class CassetteFinder:
             raise ArchiveError(f"{root}: not a cassette: it has no *{SUFFIX} file; check the path")
         self._lines = [(encode(event), event) for _, event in read_cassette(root)]
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         for line, event in self._lines:
             if isinstance(event, types) and any(mark in line for mark in marks):
                 yield event
@@ -96,7 +96,7 @@ class LakeFinder:
         self.where = where
         self._store = open_store(where)
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         from quorum.archive.sql.database import lake_database  # noqa: PLC0415 - DuckDB is slow to load
         from quorum.archive.sql.views import sql_literal  # noqa: PLC0415
 
@@ -123,7 +123,7 @@ class CombinedFinder:
         self.where = " and ".join(place.where for place in places)
         self._places = places
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         found: set[str] = set()
         for place in self._places:
             for event in place.find(marks, span, *types):

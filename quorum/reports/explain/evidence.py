@@ -48,10 +48,10 @@ LINKS: dict[str, tuple[type[Event], ...]] = {
     "signals": get_args(Signal),
     JOURNAL: get_args(Answer),
 }
-"""The events of a `Reason`, by topic."""
+"""The events of a `OrderReason`, by topic."""
 
 
-class Evidence(msgspec.Struct, frozen=True, kw_only=True):
+class OrderEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """What led to an order, and how the venue answered. Parts that the decision did not need are None or empty."""
 
     order: OrderRequested
@@ -69,17 +69,17 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """Questions that the verdicts answer."""
 
 
-def explain(run_dir: Path, order_id: str) -> Evidence:
+def explain(run_dir: Path, order_id: str) -> OrderEvidence:
     """Return the evidence of one order of a run. Raises ArchiveError if the run has no such order."""
     run = RunDir(run_dir)
-    trail = Trail.read(run, [order_id])
+    trail = EventTrail.read(run, [order_id])
     if not trail.orders:
         raise ArchiveError(f"{run_dir}: no order {order_id}; order ids are in log/orders.jsonl and trades.csv")
     entries, requests = (
         {each.proposal for each in trail.approvals if not each.reduce_only},
         requests_of(trail.questions),
     )
-    return Evidence(
+    return OrderEvidence(
         order=trail.orders[0],
         venue=tuple(each for each in run.events(JOURNAL, *get_args(OrderAnswer)) if each.order == order_id),
         approval=next(iter(trail.approvals), None),
@@ -98,7 +98,7 @@ def _stated(run: RunDir, cause: str) -> TargetsStated | None:
     return run.pick(JOURNAL, [id], TargetsStated).get(id)
 
 
-class Trail(NamedTuple):
+class EventTrail(NamedTuple):
     """The logged events that led to some orders: questions, answers, signals, proposals and approvals."""
 
     orders: list[OrderRequested]
@@ -109,7 +109,7 @@ class Trail(NamedTuple):
     questions: Collection[QuestionAsked]
 
     @classmethod
-    def read(cls, run: RunDir, order_ids: Collection[str]) -> Trail:
+    def read(cls, run: RunDir, order_ids: Collection[str]) -> EventTrail:
         """Read the events behind these orders, back to the questions, with one pass over each topic."""
 
         def picked(topic: str, ids: Iterable[str]) -> list[Any]:
@@ -125,7 +125,7 @@ class Trail(NamedTuple):
         return cls(orders, approvals, proposals, signals, answers, questions)
 
 
-class Reason(msgspec.Struct, frozen=True, gc=False):
+class OrderReason(msgspec.Struct, frozen=True, gc=False):
     """The chain of decisions behind one order. If a step is missing from the log, it and all earlier steps are None."""
 
     order_id: str
@@ -135,7 +135,7 @@ class Reason(msgspec.Struct, frozen=True, gc=False):
     votes: list[tuple[Vote, Answer | None]] | None = None
 
     @classmethod
-    def of(cls, order_id: str, find: Callable[[str, str], Any]) -> Reason:
+    def of(cls, order_id: str, find: Callable[[str, str], Any]) -> OrderReason:
         """Trace an order back to its causes. `find` returns the event with a topic and an id, or None."""
         order = find("orders", order_id)
         approval = order and find("risk-decisions", order.approval)

@@ -20,8 +20,8 @@ from quorum.reports.explain.describe import (
     describe_weights,
     one_line,
 )
-from quorum.reports.explain.evidence import Answer, Evidence, Signal
-from quorum.reports.explain.verdict import Call, Cited, Why
+from quorum.reports.explain.evidence import Answer, OrderEvidence, Signal
+from quorum.reports.explain.verdict import Cited, ExplainedCall, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, OpinionPart, PricePart, TextPart, VerdictGiven
@@ -59,7 +59,7 @@ def verdict_lines(why: Why) -> Iterator[str]:
         yield f"DIFFERENCE: {why.difference}"
 
 
-def order_lines(evidence: Evidence) -> Iterator[str]:
+def order_lines(evidence: OrderEvidence) -> Iterator[str]:
     """Yield the lines that explain an order, from the question to the venue's response."""
     yield from _question_lines(evidence)
     for answer in evidence.verdicts:
@@ -82,7 +82,7 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
 
 
-def _question_lines(evidence: Evidence) -> Iterator[str]:
+def _question_lines(evidence: OrderEvidence) -> Iterator[str]:
     """Yield what any of the voters was shown."""
     for request in evidence.requests[:1]:
         parts = [part for each in evidence.requests for part in each.prompt]
@@ -182,7 +182,7 @@ def _prompt(why: Why) -> Iterator[str]:
         yield from _block(f"{INDENT}{name}:", [f"{INDENT}{line}" for line in text.split("\n")])
 
 
-def _call_lines(call: Call) -> list[str]:
+def _call_lines(call: ExplainedCall) -> list[str]:
     started, ended = call.started, call.ended
     is_own = (started.session or started.sent) and started.sent != WITH_RESULTS
     what = "for the question above" if is_own else started.sent or "the prompt above"

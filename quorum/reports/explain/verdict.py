@@ -19,7 +19,7 @@ from quorum.archive.reader.locate import find_files
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
-from quorum.reports.explain.event_search import Finder, Span, id_prefix_mark, mark_of
+from quorum.reports.explain.event_search import Finder, SearchSpan, id_prefix_mark, mark_of
 from quorum.reports.explain.evidence import Answer, Signal
 from quorum.schemas.base import NS_PER_DAY, E, Event
 from quorum.schemas.book.book import Book, Instrument
@@ -48,7 +48,7 @@ BEFORE_NS, AFTER_NS = NS_PER_DAY, 9 * NS_PER_DAY
 """A question is at most a day older than its verdict; the outcome is measured within about a week after it."""
 
 
-class Call(msgspec.Struct, frozen=True, kw_only=True):
+class ExplainedCall(msgspec.Struct, frozen=True, kw_only=True):
     """One call to a model. A call without an end was cut off and is charged at its maximum cost."""
 
     started: ModelCallStarted
@@ -77,7 +77,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     user: str = ""
     prompt_is_recorded: bool = True
     """Whether the question matches the digest in the request and in the verdict."""
-    calls: tuple[Call, ...] = ()
+    calls: tuple[ExplainedCall, ...] = ()
     tool_calls: tuple[ToolCalled, ...] = ()
     recorded: Answer | None = None
     """Recorded verdict that this one repeats without a call."""
@@ -108,7 +108,7 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str], book: 
     """
     verdicts: Iterator[Answer] = place.find([id_prefix_mark(id)], None, VerdictGiven, VerdictFailed)
     verdict = _only(verdicts, place, id, "verdict")
-    span = Span(verdict.observed_at - BEFORE_NS, verdict.observed_at + AFTER_NS)
+    span = SearchSpan(verdict.observed_at - BEFORE_NS, verdict.observed_at + AFTER_NS)
     asked = _first(place, "id", verdict.cause, span, QuestionAsked)
     request = requests_of([asked]).get(verdict.request_id) if asked else None
     recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
@@ -153,7 +153,7 @@ def _only(events: Iterable[E], place: Finder, id: str, what: str) -> E:
     return next(iter(found.values()))
 
 
-def _first(place: Finder, field: str, id: str, span: Span | None, *types: type[E]) -> E | None:
+def _first(place: Finder, field: str, id: str, span: SearchSpan | None, *types: type[E]) -> E | None:
     """Return the first event of these types whose field names this id."""
     return next((event for event in place.find([mark_of(id)], span, *types) if getattr(event, field) == id), None)
 
@@ -163,7 +163,9 @@ def _is_recorded(request: VerdictRequested, verdict: Answer) -> bool:
     return digest == request.prompt_sha256 and verdict.prompt_sha256 in ("", digest)
 
 
-def _calls(place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[ToolCalled]) -> tuple[Call, ...]:
+def _calls(
+    place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[ToolCalled]
+) -> tuple[ExplainedCall, ...]:
     """Return the calls behind a verdict, in order, each checked against the prompt that it must have sent.
 
     A repeated answer has no calls of its own. It gets those of the newest recorded question with the same model, prompt
@@ -172,7 +174,7 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[
     starts = list(_starts(place, verdict))
     marks = [mark_of(started.id) for started in starts]
     ends = {event.cause: event for event in (place.find(marks, None, ModelCallEnded) if marks else ())}
-    calls: list[Call] = []
+    calls: list[ExplainedCall] = []
     for started in sorted(starts, key=lambda event: (event.observed_at, event.attempt)):
         before = calls[-1].ended if calls and started.attempt > 1 else None
         wrong = before.detail if before and before.outcome == "unparsable" else ""
@@ -181,7 +183,7 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[
             sent = started.sent_sha256 == sent_sha256(corrected(with_results(prompt, own.values()), wrong))
         else:
             sent = verdict.prompt_sha256 in ("", started.prompt_sha256)
-        calls.append(Call(started=started, ended=ends.get(started.id), sent_is_prompt=sent))
+        calls.append(ExplainedCall(started=started, ended=ends.get(started.id), sent_is_prompt=sent))
     return tuple(calls)
 
 

@@ -19,7 +19,7 @@ from quorum.display.formats import moment, span
 from quorum.market.calendar import calendar_of
 from quorum.reports.explain.checks import checks_of, findings, is_remainder
 from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
-from quorum.reports.state import BookState, InstrumentState
+from quorum.reports.state import BookState, InstrumentStatus
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
@@ -112,7 +112,7 @@ def _shown_by(stage: Stage, event: Event, then: str = "", setting: str = "") -> 
     return Obstacle(stage, sentence.rstrip(), event.id, setting)
 
 
-def _halts(book: Book, state: BookState, instrument: Instrument, held: InstrumentState) -> Iterator[Obstacle]:
+def _halts(book: Book, state: BookState, instrument: Instrument, held: InstrumentStatus) -> Iterator[Obstacle]:
     if state.status == "retired":
         yield Obstacle("halt", "The book is retired.")
     if state.failure:
@@ -147,7 +147,7 @@ def _of_instrument(book: Book, state: BookState, instrument: Instrument) -> Iter
             yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, setting_of(breaker.rule) or "breakers")
 
 
-def _data(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+def _data(timeline: Timeline, state: BookState, held: InstrumentStatus) -> Iterator[Obstacle]:
     if timeline.is_sampled:
         return
     max_age_ns = state.max_price_age_ns
@@ -160,7 +160,7 @@ def _data(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
         yield Obstacle("data", f"The indicators are warming up until {moment(timeline.warm_at)} UTC.", "", "features")
 
 
-def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+def _busy(timeline: Timeline, state: BookState, held: InstrumentStatus) -> Iterator[Obstacle]:
     """Yield the trades that the book is already in, or on its way into."""
     for asked in state.confirmations:
         if asked.instrument == held.instrument:
@@ -198,7 +198,7 @@ def _is_manual(timeline: Timeline, change: Event | None) -> bool:
     return isinstance(approval, TradeApproved) and bool(approval.request)
 
 
-def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: InstrumentState) -> Iterator[Obstacle]:
+def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: InstrumentStatus) -> Iterator[Obstacle]:
     """Yield what the vote and the book's own rule lack for an entry."""
     if not timeline.has_votes:
         yield Obstacle("vote", "This run did not log its signals; replay it with --log full.")
@@ -221,7 +221,7 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
         yield _shown_by("risk", source, "The instrument cannot be sold short.", "instruments.shortable")
 
 
-def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentStatus) -> Iterator[Obstacle]:
     """Yield an instrument's weight, and what has stood in its way since the portfolio asked for it."""
     calls = timeline.up_to(state.seq, 1, (WeightsWanted,))
     if book.votes_on_weights and isinstance(held.last_vote, ConsensusFailed):
@@ -254,7 +254,7 @@ def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentS
         yield _shown_by("risk", held.refusal, "That was the last attempt.", setting_of(held.refusal.limit))
 
 
-def _waits(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+def _waits(timeline: Timeline, book: Book, state: BookState, held: InstrumentStatus) -> Iterator[Obstacle]:
     """Yield what holds an entry back without a rejection: targets that were refused, or an open question."""
     for stated in filter(timeline.is_refused, timeline.up_to(state.seq, 1, (TargetsStated,))):
         yield from (_shown_by("rule", each) for each in timeline.between(stated.seq, stated.seq, AlertRaised))
@@ -263,7 +263,7 @@ def _waits(timeline: Timeline, book: Book, state: BookState, held: InstrumentSta
             yield Obstacle("vote", "An entry at the market waits for the vote on this bar.", asked.request)
 
 
-def _no_vote(book: Book, held: InstrumentState) -> Obstacle:
+def _no_vote(book: Book, held: InstrumentStatus) -> Obstacle:
     last = held.signal or held.last_vote
     if last is None:
         return Obstacle("vote", "The models have not voted yet.", setting="analysts.every_min")
@@ -273,7 +273,7 @@ def _no_vote(book: Book, held: InstrumentState) -> Obstacle:
     return _shown_by("vote", last, "An entry needs a vote for BUY or SELL.", "consensus")
 
 
-def _setbacks(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+def _setbacks(timeline: Timeline, book: Book, state: BookState, held: InstrumentStatus) -> Iterator[Obstacle]:
     """Yield what became of the last attempt to trade."""
     is_advisory = book.strategy.mode == "advisory"
     grounds = held.wanted if is_advisory else held.signal
@@ -320,7 +320,7 @@ def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int
     return when not in (When.EVENT, When.OPEN) and refusal.observed_at > retried_by
 
 
-def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState) -> Obstacle:
+def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentStatus) -> Obstacle:
     """Return the condition that is left. For the EMA cross, it states what that requires."""
     signal = held.signal
     if book.strategy.rule != "ema_cross":

@@ -16,7 +16,7 @@ from quorum.market.frame import Floats
 NORMAL = NormalDist()
 
 
-class Record(NamedTuple):
+class ReturnStatistics(NamedTuple):
     """The statistics of a series of returns that the tests of a Sharpe ratio need."""
 
     sharpe: float
@@ -25,7 +25,7 @@ class Record(NamedTuple):
     kurtosis: float = 3.0
 
     @classmethod
-    def of(cls, returns: Floats) -> Record:
+    def of(cls, returns: Floats) -> ReturnStatistics:
         """Compute the Sharpe ratio and the other statistics of returns, which must not be constant."""
         z = (returns - returns.mean()) / returns.std()
         sharpe = float(returns.mean() / returns.std(ddof=1))
@@ -37,7 +37,7 @@ class Record(NamedTuple):
         return max(1 - self.skew * self.sharpe + (self.kurtosis - 1) * self.sharpe**2 / 4, 1e-12)
 
 
-def probabilistic_sharpe(record: Record, threshold: float = 0.0) -> float:
+def probabilistic_sharpe(record: ReturnStatistics, threshold: float = 0.0) -> float:
     """Return the confidence that the true Sharpe ratio exceeds `threshold`."""
     return NORMAL.cdf((record.sharpe - threshold) * sqrt((record.periods - 1) / record.variance))
 
@@ -50,12 +50,12 @@ def expected_maximum(trials: float) -> float:
     return max((1 - np.euler_gamma) * low + np.euler_gamma * high, 0.0)  # the approximation is negative below 1.3
 
 
-def deflated_sharpe(record: Record, trials: float, variance: float) -> float:
+def deflated_sharpe(record: ReturnStatistics, trials: float, variance: float) -> float:
     """Return the confidence that the true Sharpe ratio exceeds the best of `trials` whose ratios have this variance."""
     return probabilistic_sharpe(record, sqrt(variance) * expected_maximum(trials))
 
 
-def minimum_track_record(record: Record, threshold: float = 0.0) -> float:
+def minimum_track_record(record: ReturnStatistics, threshold: float = 0.0) -> float:
     """Return the periods that it takes to be 95 % sure of a Sharpe ratio above `threshold`; infinite if it is not."""
     if record.sharpe <= threshold:
         return inf

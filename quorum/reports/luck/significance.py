@@ -16,7 +16,7 @@ import numpy as np
 from quorum.market.frame import Floats
 from quorum.reports.luck import selection, sharpe
 from quorum.reports.luck.selection import NOISE
-from quorum.reports.luck.sharpe import Record
+from quorum.reports.luck.sharpe import ReturnStatistics
 from quorum.reports.measures.curves import above_cash
 
 LEVEL = 0.05
@@ -156,11 +156,11 @@ def _lack(own: Floats, trades: int | None) -> str:
     return ""
 
 
-def _record(returns: Floats) -> Record:
+def _record(returns: Floats) -> ReturnStatistics:
     """Measure returns cautiously. Positive skew earns no credit: in a sample, it is often one lucky day."""
     if returns.std() <= NOISE:
-        return Record(0.0, len(returns))
-    record = Record.of(returns)
+        return ReturnStatistics(0.0, len(returns))
+    record = ReturnStatistics.of(returns)
     return record._replace(periods=sharpe.independent_periods(returns), skew=min(record.skew, 0.0))
 
 

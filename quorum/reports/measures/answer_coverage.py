@@ -13,7 +13,7 @@ from quorum.schemas.events.verdicts import NOTHING, PromptPart, TextPart, Verdic
 from quorum.schemas.voter_inputs import input_of
 
 
-class Coverage(msgspec.Struct, kw_only=True):
+class AnswerCoverage(msgspec.Struct, kw_only=True):
     """How one model's requests were answered. `recorded`, `asked` and `unanswered` add up to `requests`."""
 
     requests: int = 0

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from quorum.display.formats import number
 from quorum.reports.measures.curves import Curve
-from quorum.reports.measures.trades import Trading
+from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.costs import Fees
 
@@ -58,7 +58,7 @@ def caveats(book: Book, unused: Unused) -> Iterator[str]:
         )
 
 
-def of_figures(book: Book, trading: Trading, curve: Curve) -> Iterator[str]:
+def of_figures(book: Book, trading: RoundTripBuilder, curve: Curve) -> Iterator[str]:
     """Yield what the simulated exchange charged, what the stops cost, and what the figures leave out."""
     venue = book.venue
     maker = f"{venue.maker_bps:g} bps maker fee" if trading.maker_fills else "no maker fills"

@@ -16,7 +16,7 @@ from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
 from quorum.display import formats
 from quorum.reports.explain.describe import setting_of
-from quorum.reports.measures.answer_coverage import Coverage, in_words, lacks_in_words
+from quorum.reports.measures.answer_coverage import AnswerCoverage, in_words, lacks_in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks
 from quorum.reports.measures.trading_days import TradingDays
@@ -175,7 +175,7 @@ def of_web_search(book: Book) -> dict[str, str]:
     }
 
 
-def of_versions(covered: Mapping[str, Coverage]) -> Iterator[str]:
+def of_versions(covered: Mapping[str, AnswerCoverage]) -> Iterator[str]:
     """Yield a caveat for each voter whose provider has answered with more than one model."""
     for name, count in covered.items():
         if len(count.versions) > 1:
@@ -568,7 +568,7 @@ def of_failures(
     book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
 ) -> Iterator[str]:
     """Yield a caveat for each model that failed, was late, changed or lacked data, and one if the fallback decided."""
-    covered = msgspec.convert(facts.get("coverage") or {}, dict[str, Coverage])
+    covered = msgspec.convert(facts.get("coverage") or {}, dict[str, AnswerCoverage])
     counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
     failing = {name: count for name, count in counts.items() if count.failed}
     for name, count in failing.items():
@@ -606,15 +606,17 @@ def of_fallback(book: Book) -> dict[str, str]:
     }
 
 
-def _counts(models: Mapping[str, ModelRecord] | None, covered: Mapping[str, Coverage]) -> Mapping[str, Coverage]:
+def _counts(
+    models: Mapping[str, ModelRecord] | None, covered: Mapping[str, AnswerCoverage]
+) -> Mapping[str, AnswerCoverage]:
     """Return the counts of the log, which an audit verifies, or without a full log those of the gateway."""
     if models is None:
         return covered
     return {
-        name: Coverage(
+        name: AnswerCoverage(
             requests=record.verdicts + sum(record.failed.values()),
             failed=record.failed,
-            first_failure=covered.get(name, Coverage()).first_failure,
+            first_failure=covered.get(name, AnswerCoverage()).first_failure,
         )
         for name, record in models.items()
     }

@@ -28,7 +28,7 @@ class _Changes(NamedTuple):
     price: Floats
 
 
-class Exposure:
+class PositionChanges:
     """Collects the changes of a run's positions, in temporary files."""
 
     def __init__(self, book: Book) -> None:

@@ -61,9 +61,9 @@ class LateBars:
         return [place for place, row in zip(places.tolist(), part.rows(), strict=True) if self._is_ignored(row)]
 
     def _is_ignored(self, row: Row) -> bool:
-        holding = self._desk.listed[row[1]]
-        record_row(self._desk, holding, row)
-        return holding.market.row is not row
+        instrument = self._desk.listed[row[1]]
+        record_row(self._desk, instrument, row)
+        return instrument.market.row is not row
 
     def _pass_over(self, rows: ByInstrument, ends: Ints) -> bool:
         """Note bars of the book's length at once and return True, unless one overlaps the one before it."""

@@ -7,7 +7,7 @@ from math import fsum
 from typing import NamedTuple
 
 from quorum.display import formats
-from quorum.reports.measures.trades import Trading
+from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.book.book import Book
 from quorum.storage.rundir import Prices
 
@@ -24,7 +24,7 @@ class OpenTrades(NamedTuple):
     notes: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, book: Book, trading: Trading, prices: Prices, closed: Sequence[float]) -> OpenTrades:
+    def of(cls, book: Book, trading: RoundTripBuilder, prices: Prices, closed: Sequence[float]) -> OpenTrades:
         """Describe the open trades. `closed` has the result of each closed one."""
         trips = trading.open()
         if not trips:

@@ -70,7 +70,7 @@ class HitRate(msgspec.Struct, kw_only=True):
     mean_worst_pct: float | None
 
 
-class Score(msgspec.Struct, kw_only=True):
+class PredictionScore(msgspec.Struct, kw_only=True):
     """The accuracy, profit factor and calibration of one group of predictions, such as those of one model."""
 
     model: str
@@ -128,7 +128,7 @@ class Outcomes:
         """Return how well each model's confidence matched its hit rate. The vote comes last, under `VOTE_NAME`."""
         return {name: _calibration(own) for name, own in self._by_model()}
 
-    def scorecard(self, by: Collection[str]) -> list[Score]:
+    def scorecard(self, by: Collection[str]) -> list[PredictionScore]:
         """Score each model, the vote last. `by` may contain `instrument`, `timeframe` and `regime`."""
         names = {"instrument": sorted(self._symbols), "timeframe": TIMEFRAMES, "regime": REGIME_NAMES}
         ranks, scores = np.argsort([self._symbols[each] for each in names["instrument"]]), []
@@ -139,7 +139,9 @@ class Outcomes:
             for rows in np.split(order, np.flatnonzero(np.diff(keys[order])) + 1):
                 group = {name: names[name][codes[name][rows[0]]] for name in by}
                 if hits := hit_rate({name: own[name][rows] for name in OUTCOME}):
-                    scores.append(Score(model=model, group=group, accuracy=hits, calibration=_calibration(own[rows])))
+                    scores.append(
+                        PredictionScore(model=model, group=group, accuracy=hits, calibration=_calibration(own[rows]))
+                    )
         return scores
 
     def regimes(self, instrument: str) -> tuple[NDArray[np.int64], NDArray[np.object_]]:

@@ -18,7 +18,7 @@ from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.trial_log import Trial
+from quorum.storage.trial_log import LoggedTrial
 
 Setting = dict[str, Scalar]
 """Changed values, by their path in the book, such as `risk.order_pct`."""
@@ -47,7 +47,7 @@ class VoteDay(NamedTuple):
         return cls(1, stake, move, earned, size * (move != 0), size * (earned > 0), move != 0, move > 0)
 
 
-class Votes(msgspec.Struct, frozen=True):
+class VoteWatch(msgspec.Struct, frozen=True):
     """A run's votes, their daily scores against price moves, the models' cost, and the share of failed answers."""
 
     failed_share: float = 0.0
@@ -64,7 +64,7 @@ class Votes(msgspec.Struct, frozen=True):
     """The UTC day on which each round trip ended."""
 
 
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one combination in a sweep.
 
     `metrics` are those of docs/reference/metrics.md, or None if undefined.
@@ -104,9 +104,9 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """What cash earned on each of the days; empty if it earns nothing."""
     warmed: bool | None = None
     """Whether earlier data sufficed to warm the indicators; None if the run failed."""
-    trial: Trial | None = None
+    trial: LoggedTrial | None = None
     """The run's entry for `record_trials`."""
-    votes: Votes = Votes()
+    votes: VoteWatch = VoteWatch()
     """Measured only in an arena."""
     failure: str = ""
     """Why the run failed. The other results are then invalid."""
@@ -135,7 +135,7 @@ SCREENING_TOLERANCE = 1e-5
 """Share of its equity by which a screened result may differ from that of the full engine, on any day."""
 
 
-def ranked(outcomes: Iterable[Outcome]) -> list[Outcome]:
+def ranked(outcomes: Iterable[SweepOutcome]) -> list[SweepOutcome]:
     """Sort a sweep's results by final equity, the highest first, and drop those that failed.
 
     Runs that stopped trading early, or never traded, come last.
@@ -144,7 +144,7 @@ def ranked(outcomes: Iterable[Outcome]) -> list[Outcome]:
     return sorted(done, key=lambda outcome: outcome.rank)
 
 
-def _are_alike(outcomes: Sequence[Outcome]) -> bool:
+def _are_alike(outcomes: Sequence[SweepOutcome]) -> bool:
     first = outcomes[0]
     return all(
         (each.orders, each.fills, each.breakers) == (first.orders, first.fills, first.breakers)
@@ -155,11 +155,11 @@ def _are_alike(outcomes: Sequence[Outcome]) -> bool:
     )
 
 
-def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
+def without_effect(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
     """Yield a sentence for each parameter whose values all gave the same figures, with the reason if it is known."""
     done = [outcome for outcome in outcomes if not outcome.failure]
     for place in done[0].setting if done else ():
-        groups: dict[tuple[object, ...], list[Outcome]] = {}
+        groups: dict[tuple[object, ...], list[SweepOutcome]] = {}
         for outcome in done:
             others = tuple(value for name, value in outcome.setting.items() if name != place)
             groups.setdefault(others, []).append(outcome)
@@ -169,7 +169,7 @@ def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
             yield f"{place} changed nothing: {why or 'all its values gave the same figures'}."
 
 
-def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
+def sweep_caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
     """Yield what to know before quoting a sweep. A caveat that several runs have is worded as for the best."""
     for best in ranked(outcomes)[:1]:
         total_pct = best.metrics.get("total_return_pct") or 0.0

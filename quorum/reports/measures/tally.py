@@ -16,13 +16,13 @@ from types import MethodType
 from typing import Any, get_args
 
 from quorum.ledger.money import CONTEXT
-from quorum.reports.explain.evidence import LINKS, Reason
+from quorum.reports.explain.evidence import LINKS, OrderReason
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.decisions import Decisions
 from quorum.reports.measures.equity_marks import Marking
-from quorum.reports.measures.exposure import Exposure
+from quorum.reports.measures.exposure import PositionChanges
 from quorum.reports.measures.scorecard import Outcomes
-from quorum.reports.measures.trades import Bookings, Trading
+from quorum.reports.measures.trades import Bookings, RoundTripBuilder
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -55,7 +55,7 @@ class Tally:
     def __init__(self, run: RunDir, book: Book) -> None:
         self.book, self._run = book, run
         self.watch, self.decisions, self.marking, self.outcomes = TradingWatch(), Decisions(), Marking(), Outcomes()
-        self.trading, self.bookings, self.exposure = Trading(book), Bookings(book), Exposure(book)
+        self.trading, self.bookings, self.exposure = RoundTripBuilder(book), Bookings(book), PositionChanges(book)
         self.orders = 0
         self._handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
         for fold in (self.watch, self.decisions, self.marking, self.outcomes, self):
@@ -114,7 +114,7 @@ class Tally:
             raise ArchiveError(
                 f"{self._run.root}: the position {event.id} refers to a fill that is missing from the journal"
             )
-        reason = Reason.of(booked.order, self._find) if type(booked) is OrderFilled else Reason("")
+        reason = OrderReason.of(booked.order, self._find) if type(booked) is OrderFilled else OrderReason("")
         if reason.order and not booked.leaves_quantity:
             self._working.discard(booked.order)
         self.trading.add(booked, event, reason)
@@ -140,7 +140,7 @@ class Tally:
 
         entries = (trip.entries.orders for trip in self.trading.open())
         for order in chain(sorted(self._working), *(each[:1] + each[-1:] for each in entries)):
-            Reason.of(order, keep)
+            OrderReason.of(order, keep)
         for signal in self._signals.values():
             keep("signals", signal.id)
             for vote in signal.votes:

@@ -24,7 +24,7 @@ from quorum.ledger.position import OpenTrade
 from quorum.ledger.rates import Rates, currency_gain, unrealised_pnl
 from quorum.ledger.triggers import level_of
 from quorum.market.frame import Floats, Ints
-from quorum.reports.explain.evidence import Reason
+from quorum.reports.explain.evidence import OrderReason
 from quorum.reports.measures.slippage import Slippage
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
@@ -41,7 +41,7 @@ NO_VOTE, NOT_LOGGED = "no vote", "not logged"
 _BY_OPENING = attrgetter("opened_at", "instrument", "rank")
 
 
-class Change(msgspec.Struct, array_like=True, gc=False):
+class PositionChange(msgspec.Struct, array_like=True, gc=False):
     """A change of a position: a short form of `Booked` that is enough for charts and faster to read.
 
     Times are in ns.
@@ -60,7 +60,7 @@ class Change(msgspec.Struct, array_like=True, gc=False):
     """Like `order`, set on fills only."""
 
 
-class Booked(Change):
+class Booked(PositionChange):
     """A fill, payment, adjustment or corporate action, with the position after it."""
 
     occurred_at: int
@@ -99,7 +99,7 @@ class Bookings(Spool[Booked]):
         self._home, self._count = Rates(book).home, 0
         self._cash, self._reached = {self._home: book.cash}, defaultdict[str, int](int)
 
-    def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: Reason) -> Booked:
+    def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: OrderReason) -> Booked:
         """Add the log's next fill, payment, adjustment or corporate action, and return its record.
 
         `position` is the position after it, and `reason` has the decisions that led to its order.
@@ -185,7 +185,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
     backers: tuple[str, ...] = (NO_VOTE,)
     """The models whose votes for that entry's side were counted."""
 
-    def explain_entry(self, reason: Reason) -> None:
+    def explain_entry(self, reason: OrderReason) -> None:
         """Record why the round trip was opened, and which models voted for it."""
         self.why_entered = reason.why()
         if proposal := reason.proposal:
@@ -197,7 +197,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
             elif proposal.consensus:
                 self.backers = (NOT_LOGGED,)
 
-    def explain_exit(self, reason: Reason) -> None:
+    def explain_exit(self, reason: OrderReason) -> None:
         """Record why the position was reduced or closed. Reasons after the first full exit are ignored."""
         if self.why_closed is not None:
             return
@@ -285,7 +285,7 @@ def _sample(prices: Prices, instrument: str, at: int) -> float | None:
     return float(prices[instrument][1][index - 1]) if index else None
 
 
-class Trading:
+class RoundTripBuilder:
     """Builds round trips and totals from a run's bookings, one at a time."""
 
     def __init__(self, book: Book) -> None:
@@ -376,7 +376,7 @@ class Trading:
                 money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[home]
                 yield Fill(booked, (money + worth).quantize(EQUITY_STEP))
 
-    def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: Reason) -> None:
+    def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: OrderReason) -> None:
         """Add a fill, payment, adjustment or corporate action to the round trips and the totals.
 
         `position` is the position after it, and `reason` has the decisions that led to its order.
@@ -393,7 +393,9 @@ class Trading:
             self.currency_gains += then - now
         self._add_to_trip(event, position, reason)
 
-    def _add_to_trip(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: Reason) -> None:
+    def _add_to_trip(
+        self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: OrderReason
+    ) -> None:
         """The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
@@ -423,7 +425,7 @@ class Trading:
         if isinstance(event, OrderFilled):
             self._add_fill(event, position, reason, trip or self._open[name])
 
-    def _add_fill(self, fill: OrderFilled, position: PositionChanged, reason: Reason, trip: RoundTrip) -> None:
+    def _add_fill(self, fill: OrderFilled, position: PositionChanged, reason: OrderReason, trip: RoundTrip) -> None:
         """Add a fill to `trip`, and what it leaves beyond flat to the next round trip."""
         intended = self._intended.setdefault(fill.order, self._add_costs(fill, position, reason))
         closing = fill.quantity - position.quantity if fill.side == "buy" else fill.quantity + position.quantity
@@ -443,7 +445,7 @@ class Trading:
             trip.entries.add(fill, entered)
             trip.notional += entered * fill.price * self.point_value(position)
 
-    def _add_costs(self, fill: OrderFilled, position: PositionChanged, reason: Reason) -> Decimal:
+    def _add_costs(self, fill: OrderFilled, position: PositionChanged, reason: OrderReason) -> Decimal:
         """Add a fill to the totals. Return the price that it aimed at: its trigger, or the price at its approval.
 
         A maker gets its own price.

@@ -68,7 +68,7 @@ class Derivatives(msgspec.Struct, kw_only=True):
     settlements: int
 
 
-class Actions(msgspec.Struct, kw_only=True):
+class ActionsOfRun(msgspec.Struct, kw_only=True):
     """The splits, dividends and other corporate actions that occurred while a run held the instrument."""
 
     dividends_received: float
@@ -83,7 +83,7 @@ def _funding_times(opened_at: int, closed_at: int) -> range:
     return range((opened_at + NS_PER_MIN) // FUNDING_NS + 1, (closed_at - NS_PER_MIN) // FUNDING_NS + 1)
 
 
-class Held(msgspec.Struct, gc=False):
+class HeldSpan(msgspec.Struct, gc=False):
     """A position between two fills. Times are in ns, and `cost` is signed and without the multiplier."""
 
     since: int
@@ -91,7 +91,7 @@ class Held(msgspec.Struct, gc=False):
     until: int
 
 
-class Holdings:
+class PositionHistory:
     """The history of a run's positions in one instrument. Times are in ns."""
 
     def __init__(self, file: Scratch) -> None:
@@ -142,9 +142,9 @@ class Holdings:
             self.cost.append(float(change.quantity) * float(change.average_price))
 
     @property
-    def held(self) -> Iterator[Held]:
+    def held(self) -> Iterator[HeldSpan]:
         """The positions, in order."""
-        return map(Held, self.since, self.cost, chain(self.until, [LATEST_NS]))
+        return map(HeldSpan, self.since, self.cost, chain(self.until, [LATEST_NS]))
 
     def was_held(self, at: int) -> bool:
         """Return whether a position was open just after a time."""
@@ -213,7 +213,7 @@ class TradingWatch:
         self._weights: dict[str, float] = {}
         self._has_waited, self._cut_by = False, set[str]()
         """What has been counted for the present rebalance."""
-        self.holdings: dict[str, Holdings] = defaultdict(partial(Holdings, Scratch()))
+        self.holdings: dict[str, PositionHistory] = defaultdict(partial(PositionHistory, Scratch()))
         self.actions: dict[str, list[CorporateActionApplied]] = {}
         """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
@@ -431,11 +431,11 @@ class TradingWatch:
             settlements=forced.count("settlement"),
         )
 
-    def corporate_actions(self) -> Actions | msgspec.UnsetType:
+    def corporate_actions(self) -> ActionsOfRun | msgspec.UnsetType:
         """Return the totals of the corporate actions on held positions, or `UNSET` if there were none."""
         met = Counter(f"{each.action}s" for own in self.actions.values() for each in own if each.held)
         counts = {name: met[name] for name in ("dividends", "splits", "delistings")}
-        return Actions(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET
+        return ActionsOfRun(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET
 
     def forced_closes(self, currency: str) -> Iterator[str]:
         """Yield a sentence for each position that the venue closed."""

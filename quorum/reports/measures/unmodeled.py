@@ -22,7 +22,7 @@ from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.routine import FREE_SHORTS
-from quorum.reports.measures.trading_watch import Holdings, TradingWatch
+from quorum.reports.measures.trading_watch import PositionHistory, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.currencies import money_of
@@ -64,7 +64,7 @@ class _Market(NamedTuple):
     """When `risk.hours` allows entries."""
     at: Ints
     prices: Floats
-    holdings: Holdings
+    holdings: PositionHistory
     noted: Mapping[str, list[int]]
     end: int
     most_at: Ints

@@ -40,7 +40,7 @@ LIKENESS_HEADINGS = "voters", "questions", "same vote %", "by chance %", "kappa"
 LIKENESS_LEGEND = "Kappa is 0 for independent voters, and 1 for copies, whose agreement adds nothing."
 
 
-class Figure(msgspec.Struct, frozen=True):
+class Percentage(msgspec.Struct, frozen=True):
     """A percentage and its 95 % interval, which is None if the days are too few."""
 
     value: float
@@ -54,16 +54,16 @@ class Figure(msgspec.Struct, frozen=True):
         )
 
 
-class Standing(msgspec.Struct, frozen=True, kw_only=True):
+class LeaderboardRow(msgspec.Struct, frozen=True, kw_only=True):
     """One entrant's results on the leaderboard of an arena, a contest between models on the same data."""
 
     name: str
     is_baseline: bool
     ranks: tuple[int, int]
-    return_pct: Figure
-    drawdown_pct: Figure
+    return_pct: Percentage
+    drawdown_pct: Percentage
     sample_returns_pct: list[float]
-    accuracy_pct: Figure | None = None
+    accuracy_pct: Percentage | None = None
     failure_pct: float | None = None
     cost_usd: Decimal | None = None
     """Cost of one sample's answers, whenever they were recorded."""
@@ -130,7 +130,7 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     caveats: list[str]
     spent_usd: Decimal
     """Cost of all calls since the arena first ran, failed ones included."""
-    standings: list[Standing]
+    standings: list[LeaderboardRow]
     """By return, the highest first."""
     excluded: dict[str, str]
     """Why an entrant has no standing, by its name."""

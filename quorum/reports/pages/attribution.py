@@ -54,7 +54,7 @@ _SOURCES = {
 }
 
 
-class Part(msgspec.Struct, frozen=True):
+class ProfitGroup(msgspec.Struct, frozen=True):
     """The number of trades and the profit of one group, such as one instrument, in a breakdown of a run's profit."""
 
     name: str
@@ -68,7 +68,7 @@ class Attribution(msgspec.Struct, frozen=True):
 
     currency: str
     profit: Decimal
-    by: dict[str, list[Part]]
+    by: dict[str, list[ProfitGroup]]
     notes: list[str]
 
 
@@ -97,7 +97,7 @@ def informative(found: Attribution, asked: Sequence[str] = (), *, is_itemized: b
         for part in by["source"]:
             name = EXECUTION if part.name in _OF_EXECUTION and not is_itemized else part.name
             sums[name] = total((sums[name], part.pnl))
-        by["source"] = [Part(name, pnl, None) for name, pnl in sums.items() if pnl]
+        by["source"] = [ProfitGroup(name, pnl, None) for name, pnl in sums.items() if pnl]
 
     by = {key: parts for key, parts in by.items() if parts}
     return Attribution(found.currency, found.profit, by, list(_notes(by)))
@@ -138,14 +138,14 @@ class Parts:
         return Attribution(results.book.currency, profit, by, list(_notes(by)))
 
 
-def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[Part]:
+def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[ProfitGroup]:
     rest = round(profit - total(sums.values()), 8)
     parts = {**sums, UNEXPLAINED: rest} if abs(rest) >= CENT else sums
     rounded = zip(parts, in_cents(parts.values(), profit), strict=True)
-    return [Part(name, pnl, counts.get(name)) for name, pnl in rounded]
+    return [ProfitGroup(name, pnl, counts.get(name)) for name, pnl in rounded]
 
 
-def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
+def _notes(by: Mapping[str, Sequence[ProfitGroup]]) -> Iterator[str]:
     names = {key: {part.name for part in by.get(key, ())} for key in TITLES}
     if meanings := [meaning for name, meaning in _SOURCES.items() if name in names["source"]]:
         yield " ".join(meanings)

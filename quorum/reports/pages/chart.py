@@ -16,7 +16,7 @@ from quorum.market.periods import WEEK_S
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.candle_samples import CandleSampler
-from quorum.reports.measures.trades import Change
+from quorum.reports.measures.trades import PositionChange
 from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -69,7 +69,7 @@ class Box(msgspec.Struct, frozen=True):
     bottom: float | None = None
 
 
-class Line(msgspec.Struct, frozen=True):
+class IndicatorLine(msgspec.Struct, frozen=True):
     """An indicator's last value in each candle; null while it warms up."""
 
     name: str
@@ -96,7 +96,7 @@ class Equity(msgspec.Struct, frozen=True):
     """Empty for a live book."""
 
 
-class Weights(msgspec.Struct, frozen=True):
+class HeldWeights(msgspec.Struct, frozen=True):
     """The shares of equity that a portfolio held at the last mark by the end of each candle."""
 
     time_s: list[int]
@@ -125,9 +125,9 @@ class Chart(msgspec.Struct, kw_only=True):
     candles: Candles
     markers: list[Marker]
     equity: Equity | None = None
-    weights: Weights | None = None
+    weights: HeldWeights | None = None
     boxes: list[Box] = []
-    lines: list[Line] = []
+    lines: list[IndicatorLine] = []
     crowded: list[str] = []
     """What is left out because the span has too much of it."""
     notes: list[str] = []
@@ -208,13 +208,13 @@ def equity_of(
     return Equity(*(each.tolist() for each in columns))
 
 
-class Holdings:
+class WeightHistory:
     """A portfolio's weights over time, as fractions of equity, for its chart."""
 
     def __init__(
         self,
         book: Book,
-        events: Iterable[PositionChanged | Change | CorporateActionApplied],
+        events: Iterable[PositionChanged | PositionChange | CorporateActionApplied],
         prices: Prices,
         marks: Curve,
     ) -> None:
@@ -240,14 +240,14 @@ class Holdings:
         table = np.array([values[name] for name in sorted(values)]).reshape(len(values), len(marks))
         return sorted(values), table / np.where(equity == 0.0, np.inf, equity)
 
-    def along(self, equity: Equity, timeframe: Timeframe) -> Weights:
+    def along(self, equity: Equity, timeframe: Timeframe) -> HeldWeights:
         """Return the portfolio's weights at the times of an equity curve. Small ones are summed as "Others"."""
         time_s = equity.time_s[:: -(1 + len(equity.time_s) // MAX_WEIGHTS)][::-1]
         names, table = self._at(_rows_by(self._times, timeframe.end_of(np.array(time_s, np.int64)) * NS_PER_S))
         ranked = np.argsort(-np.abs(table).sum(axis=1), kind="stable")
         held, rest = [(names[n], table[n]) for n in sorted(ranked[:NAMED_WEIGHTS])], table[ranked[NAMED_WEIGHTS:]]
         held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
-        return Weights(time_s, [(name, column.round(4).tolist()) for name, column in held if column.any()])
+        return HeldWeights(time_s, [(name, column.round(4).tolist()) for name, column in held if column.any()])
 
 
 def _values(

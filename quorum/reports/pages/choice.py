@@ -20,7 +20,7 @@ from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Significance, judge
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.sweep_outcomes import Outcome, ranked
+from quorum.reports.measures.sweep_outcomes import SweepOutcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, trial_of_run
@@ -28,7 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.storage.rundir import BOOK, RunDir
-from quorum.storage.trial_log import Trial, count_trials
+from quorum.storage.trial_log import LoggedTrial, count_trials
 
 RETURNS, CHOSEN = "daily_returns.parquet", "chosen.json"
 MAX_TRIALS = 10**12
@@ -42,7 +42,7 @@ class Chosen(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     trades: int | None
     periods_per_year: Annotated[int, msgspec.Meta(ge=1, le=365)]
-    trials: tuple[Trial | None, ...]
+    trials: tuple[LoggedTrial | None, ...]
     """The trial of each row; null if it never traded."""
     trials_then: Annotated[int, msgspec.Meta(le=MAX_TRIALS)] = 0
     """The count when the folder was written. It still holds on a machine with another log."""
@@ -94,7 +94,7 @@ def write_choice(choice: Choice | None, folder: Path) -> None:
     (folder / CHOSEN).write_bytes(msgspec.json.encode(chosen) + b"\n")
 
 
-def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
+def choice_of_sweep(book: Book, outcomes: Sequence[SweepOutcome]) -> Choice | None:
     """Return a sweep's best run and its competitors over the same days, or None if no run has a daily return."""
     best = next(iter(ranked(outcomes)), None)
     if best is None or not best.days:

@@ -13,7 +13,7 @@ from quorum.agents.policy.setting_changes import differences
 from quorum.display.formats import parse_iso
 from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import shorten
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book
@@ -55,10 +55,10 @@ class Finished(NamedTuple):
         with localcontext(CONTEXT):
             return read_results(RunDir(self.folder), {"started_at": parse_iso(self.summary.start)})
 
-    def coverage(self) -> dict[str, Coverage]:
+    def coverage(self) -> dict[str, AnswerCoverage]:
         """Return how each model's questions were answered. Raises ArchiveError if the summary is damaged."""
         try:
-            return msgspec.convert(self.summary.run.get("coverage", {}), dict[str, Coverage])
+            return msgspec.convert(self.summary.run.get("coverage", {}), dict[str, AnswerCoverage])
         except msgspec.ValidationError as error:
             raise ArchiveError(f"{self.folder / SUMMARY}: not a valid summary: {error}") from None
 
@@ -85,7 +85,7 @@ class SettingPair(msgspec.Struct, frozen=True):
     b: str
 
 
-class Compared(msgspec.Struct, frozen=True):
+class ComparedRuns(msgspec.Struct, frozen=True):
     """Two runs side by side."""
 
     settings: list[SettingPair]
@@ -93,11 +93,11 @@ class Compared(msgspec.Struct, frozen=True):
     caveats: list[str]
 
 
-def compare(a: Finished, b: Finished) -> Compared:
+def compare(a: Finished, b: Finished) -> ComparedRuns:
     """Return the differences between two runs."""
     metrics = _metric_pairs(a.summary.shown_metrics, b.summary.shown_metrics)
     own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
-    return Compared(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
+    return ComparedRuns(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
 
 
 def setting_pairs(a: Book, b: Book) -> list[SettingPair]:

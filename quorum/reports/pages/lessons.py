@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from quorum.agents.memory.conditions import case_of
-from quorum.agents.memory.search import Case
+from quorum.agents.memory.search import TradeCase
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.agents.state.memory import Lesson
 from quorum.display.formats import day, percent
@@ -47,7 +47,7 @@ class WinRate(msgspec.Struct, frozen=True):
 HEADINGS = "Condition", "Trades", "Won", "95 % interval", "Mean return"
 
 
-def win_rates(book: Book, cases: Sequence[Case]) -> list[WinRate]:
+def win_rates(book: Book, cases: Sequence[TradeCase]) -> list[WinRate]:
     """Return the win rate of all closed trades, and that under each entry condition, such as a side or a weekday."""
     returns: dict[str, list[float]] = {condition: [] for condition in ("all", *known_conditions(book.asked))}
     for case in cases:
@@ -81,7 +81,7 @@ def summary_of(lesson: Lesson) -> list[str]:
     return [title, *evidence(proposal.samples, proposal.p_value)]
 
 
-def read_cases(run: RunDir) -> list[Case]:
+def read_cases(run: RunDir) -> list[TradeCase]:
     """Return the closed trades of a run; none if its book kept no memory."""
     return [case_of(trade) for trade in run.events(TOPIC_OF[TradeClosed], TradeClosed)]
 

@@ -13,7 +13,7 @@ from quorum.reports.measures import assumptions, caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
-from quorum.reports.measures.exposure import Exposure
+from quorum.reports.measures.exposure import PositionChanges
 from quorum.reports.measures.frame_terms import caveat_for_frames, note_for_frames
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.open_trades import OpenTrades
@@ -21,9 +21,9 @@ from quorum.reports.measures.pessimistic import pessimistic_caveat, pessimistic_
 from quorum.reports.measures.routine import by_importance, most_important
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
-from quorum.reports.measures.trades import Bookings, Fill, Trading
+from quorum.reports.measures.trades import Bookings, Fill, RoundTripBuilder
 from quorum.reports.measures.trading_days import TradingDays
-from quorum.reports.measures.trading_watch import Actions, Derivatives, Stop, TradingWatch
+from quorum.reports.measures.trading_watch import ActionsOfRun, Derivatives, Stop, TradingWatch
 from quorum.reports.measures.unmodeled import assumed_payments, unmodeled
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
@@ -32,7 +32,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.log import JOURNAL, LogMode, NoLog
 from quorum.storage.rundir import Prices, RunDir
-from quorum.storage.trial_log import Trial, trial_of
+from quorum.storage.trial_log import LoggedTrial, trial_of
 
 Values = dict[str, float | None]
 PARTIAL = "Partial: the run was interrupted."
@@ -78,7 +78,7 @@ class Ended(msgspec.Struct, kw_only=True):
     """Paid for `borrowing`, `swap` and `interest`; negative if received."""
     derivatives: Derivatives | msgspec.UnsetType = msgspec.UNSET
     """Left out if the book trades only spot."""
-    corporate_actions: Actions | msgspec.UnsetType = msgspec.UNSET
+    corporate_actions: ActionsOfRun | msgspec.UnsetType = msgspec.UNSET
     """Left out if none met a position."""
 
 
@@ -135,11 +135,11 @@ class Results(NamedTuple):
     """Value of buy and hold at the marks."""
     curve: Curve
     bookings: Bookings
-    trading: Trading
+    trading: RoundTripBuilder
     decisions: Decisions
     outcomes: Outcomes
     summary: Summary
-    exposure: Exposure
+    exposure: PositionChanges
 
     def fills(self) -> Iterator[Fill]:
         """Yield the fills, and cash payouts for shares, by time, each with the equity after it.
@@ -283,7 +283,7 @@ def _ended(
     }
 
 
-def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
+def trial_of_run(book: Book, summary: Summary | Unlogged) -> LoggedTrial | None:
     """Describe a run for the log of all backtests, which the test of luck uses to count how many were tried."""
     fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
     return trial_of(book, parse_iso(summary.start), parse_iso(summary.end), fills, summary.end_equity)

@@ -54,21 +54,22 @@ class Status(msgspec.Struct, kw_only=True):
         return lines + [f"{moment(each.observed_at)} UTC: {describe(each)}" for each in self.changes]
 
 
-class History(NamedTuple):
+class TrialHistory(NamedTuple):
     """The final status of a model on trial, and how its track record developed during the run."""
 
     status: Status
     scores: list[CandidateScored]
 
 
-def read_candidates(run: RunDir, book: Book) -> list[History]:
+def read_candidates(run: RunDir, book: Book) -> list[TrialHistory]:
     """Read from a run's log how each model on trial has fared."""
     found = {
-        each.model: History(Status(model=each.model, incumbent=each.replaces), []) for each in book.rollout.candidates
+        each.model: TrialHistory(Status(model=each.model, incumbent=each.replaces), [])
+        for each in book.rollout.candidates
     }
     events: Any = run.events(TOPIC_OF[CandidateScored], CandidateScored, ModelStageChanged)
     for event in events:
-        status, scores = found.setdefault(event.model, History(Status(model=event.model, incumbent=""), []))
+        status, scores = found.setdefault(event.model, TrialHistory(Status(model=event.model, incumbent=""), []))
         status.stage, status.performance = event.stage, event.performance
         if isinstance(event, CandidateScored):
             status.incumbent, status.objection = event.incumbent, event.objection
@@ -88,7 +89,7 @@ def rollout_section(run: RunDir, book: Book) -> list[dict[str, Any]]:
     return [{"lines": each.status.lines(), "chart": _chart(each, book) if each.scores else None} for each in histories]
 
 
-def _chart(history: History, book: Book) -> dict[str, Any]:
+def _chart(history: TrialHistory, book: Book) -> dict[str, Any]:
     first, last = history.scores[0].observed_at, history.scores[-1].observed_at
     least = book.rollout.min_accuracy
     shown = [*history.scores[:: 1 + len(history.scores) // WIDTH], history.scores[-1]]

@@ -27,12 +27,12 @@ from markupsafe import Markup, escape
 from quorum.display import formats
 from quorum.reports.candles import candle_of
 from quorum.reports.explain.describe import describe
-from quorum.reports.explain.evidence import Trail
+from quorum.reports.explain.evidence import EventTrail
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS
-from quorum.reports.measures.trades import Change
+from quorum.reports.measures.trades import PositionChange
 from quorum.reports.pages.attribution import TITLES, Attribution, informative
 from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
 from quorum.reports.pages.figures import Chart
@@ -72,7 +72,8 @@ def write_report(
     context, actions = _context(results, rebalances, attribution), results.trading.actions
     measured = Measured(book, summary, results.prices, marks.times, marks.equity, results.held)
     sheet = tear_sheet_of(
-        measured, chain[Change | CorporateActionApplied](results.bookings.read(Change), *actions.values())
+        measured,
+        chain[PositionChange | CorporateActionApplied](results.bookings.read(PositionChange), *actions.values()),
     )
     charts = sampled_charts(summary.instruments, candles, actions, (marks.times.item(0), marks.times.item(-1)))
     halts = defaultdict[str, list[Event]](list)
@@ -214,9 +215,9 @@ def _evidence(results: Results) -> list[dict[str, object]]:
     """Return the events behind the first, the last and the largest round trips, as the API's `why` lists them."""
     run, trips = results.run, results.trading.explained()
     ids = (id for x in trips for id in (*x.entries.orders[:ORDERS_EXPLAINED], *x.exits.orders[-ORDERS_EXPLAINED:]))
-    trail = Trail.read(run, list(ids))
+    trail = EventTrail.read(run, list(ids))
     orders = {each.id for each in trail.orders}
-    filled = [each.id for each in results.bookings.read(Change) if each.order in orders]
+    filled = [each.id for each in results.bookings.read(PositionChange) if each.order in orders]
     fills = map(run.pick(JOURNAL, filled, OrderFilled).__getitem__, filled)
     return [{"event": each, "sentence": describe(each)} for each in chain[Event](*trail, fills)]
 

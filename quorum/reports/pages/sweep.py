@@ -14,7 +14,7 @@ from statistics import median
 import pyarrow as pa
 
 from quorum.reports.measures.metrics import CURVE_METRICS, PESSIMISTIC
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.figures import HeatMap, Line, LineChart
 from quorum.reports.pages.tables import AMOUNT, COUNT, TEXT, Columns
 from quorum.schemas.book.parse import Scalar
@@ -28,14 +28,14 @@ STOPPED = "\N{MULTIPLICATION SIGN}"
 """Marks a run that stopped trading early, or never traded."""
 
 
-def _of_outcome(name: str, outcome: Outcome) -> object:
+def _of_outcome(name: str, outcome: SweepOutcome) -> object:
     return None if outcome.failure else outcome.metrics.get(name, getattr(outcome, name, None))
 
 
-def outcome_columns(outcomes: Sequence[Outcome], **more: pa.DataType) -> Columns[Outcome]:
+def outcome_columns(outcomes: Sequence[SweepOutcome], **more: pa.DataType) -> Columns[SweepOutcome]:
     """Define the columns of a sweep's table: the varied settings, counts, metrics, and why a run stopped or failed.
 
-    `more` adds further fields of `Outcome`, each with its type. A failed run has no figures.
+    `more` adds further fields of `SweepOutcome`, each with its type. A failed run has no figures.
     """
     figures = dict.fromkeys(("orders", "fills", "breakers"), COUNT) | dict.fromkeys(("fees", "end_equity"), AMOUNT)
     figures |= {metric.name: AMOUNT for metric in (*CURVE_METRICS, PESSIMISTIC)} | more
@@ -49,7 +49,9 @@ def outcome_columns(outcomes: Sequence[Outcome], **more: pa.DataType) -> Columns
     }
 
 
-def _setting_column(place: str, outcomes: Sequence[Outcome]) -> tuple[pa.DataType, Callable[[Outcome], Scalar]]:
+def _setting_column(
+    place: str, outcomes: Sequence[SweepOutcome]
+) -> tuple[pa.DataType, Callable[[SweepOutcome], Scalar]]:
     """Return the column of a setting, as texts if its values have no common type."""
     try:
         return pa.array([outcome.setting[place] for outcome in outcomes]).type, lambda x: x.setting[place]
@@ -57,7 +59,7 @@ def _setting_column(place: str, outcomes: Sequence[Outcome]) -> tuple[pa.DataTyp
         return TEXT, lambda x: str(x.setting[place])
 
 
-def sweep_charts(outcomes: Sequence[Outcome]) -> Sequence[LineChart | HeatMap]:
+def sweep_charts(outcomes: Sequence[SweepOutcome]) -> Sequence[LineChart | HeatMap]:
     """Return the charts of a sweep's returns: lines for one varied setting, heat maps for more.
 
     With too many heat maps, each setting gets a line chart instead.
@@ -93,15 +95,15 @@ def sweep_charts(outcomes: Sequence[Outcome]) -> Sequence[LineChart | HeatMap]:
     return list(map(heat_map, combinations))
 
 
-def _places(outcomes: Sequence[Outcome]) -> list[str]:
+def _places(outcomes: Sequence[SweepOutcome]) -> list[str]:
     return list(outcomes[0].setting) if outcomes else []
 
 
-def _return(outcome: Outcome) -> float:
+def _return(outcome: SweepOutcome) -> float:
     return outcome.metrics.get("total_return_pct") or 0.0
 
 
-def _lines(outcomes: Sequence[Outcome]) -> LineChart:
+def _lines(outcomes: Sequence[SweepOutcome]) -> LineChart:
     """Return a chart of return and drawdown over the only parameter that varies."""
     place = "".join(_places(outcomes))
     x = [outcome.setting[place] for outcome in outcomes]
@@ -112,7 +114,7 @@ def _lines(outcomes: Sequence[Outcome]) -> LineChart:
     return LineChart(place, "%", lines, crossed=[n for n, one in enumerate(outcomes) if not one.traded_to_the_end])
 
 
-def _cell_text(outcome: Outcome | None, *, is_labelled: bool) -> str:
+def _cell_text(outcome: SweepOutcome | None, *, is_labelled: bool) -> str:
     """Return the text of a heat map's cell. If there is no room for figures, only the runs that stopped are marked."""
     if outcome is None:
         return ""
@@ -122,7 +124,7 @@ def _cell_text(outcome: Outcome | None, *, is_labelled: bool) -> str:
     return f"{value:+.{decimals}f}{mark}" if is_labelled else mark
 
 
-def _bands(outcomes: Sequence[Outcome], place: str, values: list[Scalar]) -> LineChart:
+def _bands(outcomes: Sequence[SweepOutcome], place: str, values: list[Scalar]) -> LineChart:
     """Return a chart of the median return at each value of a parameter, with the lowest and the highest."""
     x = list(map(str, values))
     returns = [[_return(o) for o in outcomes if o.setting[place] == value] for value in values]

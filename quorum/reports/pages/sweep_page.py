@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from quorum.display.formats import NOTHING, measured, number, percent
 from quorum.reports.luck.significance import LIMITS, Significance, explained
-from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, Outcome, ranked, sweep_caveats
+from quorum.reports.measures.sweep_outcomes import HOW_PROVED, HOW_RANKED, SweepOutcome, ranked, sweep_caveats
 from quorum.reports.pages.figures import Chart
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import STOPPED, sweep_charts
@@ -28,7 +28,7 @@ class Cell(NamedTuple):
     """Length and direction of a bar beside the text, from -1 to 1."""
 
 
-class Table(NamedTuple):
+class PageTable(NamedTuple):
     """A table under a heading. Each row has its cells by the heading of their column."""
 
     title: str
@@ -36,7 +36,7 @@ class Table(NamedTuple):
     rows: Sequence[Mapping[str, Cell]]
 
 
-class Page(NamedTuple):
+class SweepPage(NamedTuple):
     """What the page shows, from top to bottom."""
 
     title: str
@@ -46,7 +46,7 @@ class Page(NamedTuple):
     charts: Sequence[Chart]
     chart_caption: str
     significance: Significance | None
-    tables: Sequence[Table]
+    tables: Sequence[PageTable]
     """The ranking is the last one."""
     failures: Mapping[str, int]
     """Numbers of failed rows, by reason."""
@@ -59,7 +59,7 @@ class Page(NamedTuple):
 
 def ranking_table(
     title: str, how_ranked: str, rows: Sequence[tuple[dict[str, Cell], bool]], count: int, file: str
-) -> Table:
+) -> PageTable:
     """Return the first rows of a ranking, given with whether each is proved. `file` has all `count` of them."""
     caption = f"{how_ranked} Click a heading to sort by it."
     if not all(is_proved for _, is_proved in rows):
@@ -67,10 +67,10 @@ def ranking_table(
     if len(rows) < count:
         caption += f" The first {len(rows)} are listed; {file} has all."
     proved = {True: Cell("yes", "yes"), False: Cell("no", "no")}
-    return Table(title, caption, [cells | {"Proved": proved[is_proved]} for cells, is_proved in rows])
+    return PageTable(title, caption, [cells | {"Proved": proved[is_proved]} for cells, is_proved in rows])
 
 
-def write_sweep_page(book: Book, outcomes: Sequence[Outcome], significance: Significance, path: Path) -> None:
+def write_sweep_page(book: Book, outcomes: Sequence[SweepOutcome], significance: Significance, path: Path) -> None:
     """Write the page of a sweep. Failed settings are counted and left out."""
     done = ranked(outcomes)
     shown = done[:MAX_ROWS]
@@ -78,7 +78,7 @@ def write_sweep_page(book: Book, outcomes: Sequence[Outcome], significance: Sign
     rows = [(_cells(each, book.currency, largest_pct), each.is_proved) for each in shown]
     stopped = sum(not each.traded_to_the_end for each in done)
     reasons = [each.failure for each in outcomes if each.failure]
-    page = Page(
+    page = SweepPage(
         title=f"{len(outcomes)} settings" + f", {stopped} of which did not trade to the end" * bool(stopped),
         facts=["Quorum sweep", f"book {book.name}"],
         conclusions=[significance.sentence],
@@ -93,7 +93,7 @@ def write_sweep_page(book: Book, outcomes: Sequence[Outcome], significance: Sign
     page.write(path)
 
 
-def _cells(outcome: Outcome, currency: str, largest_pct: float) -> dict[str, Cell]:
+def _cells(outcome: SweepOutcome, currency: str, largest_pct: float) -> dict[str, Cell]:
     total_pct = outcome.metrics.get("total_return_pct") or 0
     drawdown_pct = outcome.metrics.get("max_drawdown_pct")
     sharpe = outcome.metrics.get("sharpe")
@@ -110,7 +110,7 @@ def _cells(outcome: Outcome, currency: str, largest_pct: float) -> dict[str, Cel
     }
 
 
-def _traded(outcome: Outcome) -> Cell:
+def _traded(outcome: SweepOutcome) -> Cell:
     if outcome.stopped:
         return Cell(f"{STOPPED} until {outcome.stopped.at[:10]}", outcome.stopped.at, outcome.stopped.why)
     return Cell("to the end", "to the end") if outcome.fills else Cell(f"{STOPPED} never")

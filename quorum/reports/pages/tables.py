@@ -15,12 +15,12 @@ import pyarrow as pa
 
 from quorum.ledger.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
-from quorum.reports.measures.trades import Fill, RoundTrip, Trading
+from quorum.reports.measures.trades import Fill, RoundTrip, RoundTripBuilder
 from quorum.schemas.base import NS_PER_S
 from quorum.storage.rundir import Prices
 
 
-class Listed(msgspec.Struct, frozen=True, gc=False):
+class NumberedTrade(msgspec.Struct, frozen=True, gc=False):
     """A round trip in the report, with its number."""
 
     number: int
@@ -29,15 +29,15 @@ class Listed(msgspec.Struct, frozen=True, gc=False):
     """Its result so far, if it is open and the last price is known."""
 
 
-def numbered_trades(trips: Iterable[RoundTrip]) -> Iterator[Listed]:
+def numbered_trades(trips: Iterable[RoundTrip]) -> Iterator[NumberedTrade]:
     """Number round trips from 1."""
-    return map(Listed, count(1), trips)
+    return map(NumberedTrade, count(1), trips)
 
 
-def valued_trades(trips: Iterable[RoundTrip], trading: Trading, prices: Prices) -> Iterator[Listed]:
+def valued_trades(trips: Iterable[RoundTrip], trading: RoundTripBuilder, prices: Prices) -> Iterator[NumberedTrade]:
     """Number round trips from 1, and give the open ones their result so far."""
     for number, trip in enumerate(trips, 1):
-        yield Listed(number, trip, trading.open_pnl(trip, prices) if trip.closed_at is None else None)
+        yield NumberedTrade(number, trip, trading.open_pnl(trip, prices) if trip.closed_at is None else None)
 
 
 BATCH_ROWS = 256
@@ -49,7 +49,7 @@ T = TypeVar("T")
 Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
 """The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
 TIME, TEXT, AMOUNT, COUNT = pa.timestamp("ns", tz="UTC"), pa.string(), pa.float64(), pa.int64()
-ROUND_TRIPS: Columns[Listed] = {
+ROUND_TRIPS: Columns[NumberedTrade] = {
     "number": (COUNT, attrgetter("number")),
     "instrument": (TEXT, attrgetter("trip.instrument")),
     "side": (TEXT, attrgetter("trip.side")),

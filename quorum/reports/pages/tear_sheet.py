@@ -16,13 +16,13 @@ import msgspec
 from quorum.display.formats import measured, moment, number, parse_iso, percent, span
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Finding
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
 from quorum.reports.measures.routine import most_important
-from quorum.reports.measures.trades import Change
+from quorum.reports.measures.trades import PositionChange
 from quorum.reports.measures.trading_days import TradingDays
-from quorum.reports.pages.chart import Equity, Holdings, Weights, sampled_equity
+from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampled_equity
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, Unlogged
@@ -88,7 +88,7 @@ class Remarks(msgspec.Struct, frozen=True):
     assumptions: list[str]
 
 
-class Result(msgspec.Struct, frozen=True, kw_only=True):
+class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that is said about a completed run."""
 
     period: str
@@ -108,7 +108,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 class TearSheet(msgspec.Struct, frozen=True, kw_only=True):
     """A run's result with the data of its charts, as the web UI and the report draw it."""
 
-    result: Result
+    result: RunResult
     currency: str
     cash: float
     """Equity at the start."""
@@ -120,7 +120,7 @@ class TearSheet(msgspec.Struct, frozen=True, kw_only=True):
     interval_s: int
     """Time between the points of `equity`."""
     equity: Equity
-    weights: Weights | None
+    weights: HeldWeights | None
     """Null unless the book is a portfolio."""
     unrealised: dict[str, float]
     """The result of each position that is still open, by instrument."""
@@ -152,7 +152,9 @@ def read_tear_sheet(folder: Path) -> TearSheet:
     return tear_sheet_of(Measured.read(run, book, summary), changes)
 
 
-def tear_sheet_of(run: Measured, changes: Iterable[PositionChanged | Change | CorporateActionApplied]) -> TearSheet:
+def tear_sheet_of(
+    run: Measured, changes: Iterable[PositionChanged | PositionChange | CorporateActionApplied]
+) -> TearSheet:
     """Return a run's result with its charts. The `changes` of its positions are read only for a portfolio."""
     book, summary, marks = run.book, run.summary, (run.times, run.equity)
     interval_s, equity = sampled_equity(run.prices, marks, (run.times, run.held), CURVE_POINTS)
@@ -165,14 +167,14 @@ def tear_sheet_of(run: Measured, changes: Iterable[PositionChanged | Change | Co
         end_s=int(run.times[-1] // NS_PER_S),
         interval_s=interval_s,
         equity=equity,
-        weights=Holdings(book, changes, run.prices, marks).along(equity, Timeframe(interval_s))
+        weights=WeightHistory(book, changes, run.prices, marks).along(equity, Timeframe(interval_s))
         if book.has_portfolio
         else None,
         unrealised=summary.unrealised_pnl,
     )
 
 
-def result_of(run: Measured) -> Result:
+def result_of(run: Measured) -> RunResult:
     """Return the result of a completed run."""
     summary, values = run.summary, run.summary.shown_metrics
 
@@ -183,7 +185,7 @@ def result_of(run: Measured) -> Result:
         texts = {"book": measured(own, metric.unit) + currency, "held": measured(held, metric.unit)}
         return Measure(name=metric.name, label=metric.label, meaning=meaning, value=own, benchmark=held, **texts)
 
-    return Result(
+    return RunResult(
         period=_period(summary),
         outcome=_outcome(summary, int(run.times[-1] - run.times[0])),
         tiles=list(_tiles(summary)),
@@ -264,7 +266,7 @@ def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
 
 def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
     """Return what the models' answers cost in this run, and when they were recorded, in USD."""
-    covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
+    covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, AnswerCoverage]).values()
     return float(sum(x.cost_usd for x in covered)), float(sum(x.recorded_cost_usd for x in covered))
 
 

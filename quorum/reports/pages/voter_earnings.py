@@ -68,7 +68,7 @@ class ChangedOrder(msgspec.Struct, frozen=True, kw_only=True):
         return formats.moment(self.at), self.instrument, f"{self.purpose}, {self.side}", *fills, self.id
 
 
-class Step(_Amounts, frozen=True, kw_only=True):
+class MarginalProfit(_Amounts, frozen=True, kw_only=True):
     """The change in profit when one model is added to a subset of the voters.
 
     The model's Shapley share of the profit is the sum of `gain / one_in` over all its steps.
@@ -94,7 +94,7 @@ class Step(_Amounts, frozen=True, kw_only=True):
         )
 
 
-class Row(_Amounts, frozen=True, kw_only=True):
+class EarningsRow(_Amounts, frozen=True, kw_only=True):
     """One voter's share of a run's profit, its bill for model calls, and the difference.
 
     Shares are in the book's currency.
@@ -108,7 +108,7 @@ class Row(_Amounts, frozen=True, kw_only=True):
     """Null if there is a bill and the book is not kept in dollars."""
     interval: tuple[float, float] | None
     """95 % interval of `net`, or of `share` if that is null."""
-    steps: list[Step]
+    steps: list[MarginalProfit]
     """The largest coalition comes first."""
 
     @property
@@ -124,7 +124,7 @@ class Row(_Amounts, frozen=True, kw_only=True):
         last = formats.signed(self.steps[0].gain if self.kind == "voter" and self.steps else None)
         return formats.signed(self.share), formats.number(self.bill_usd), formats.signed(self.net), interval, last
 
-    def options(self, step: Step) -> str:
+    def options(self, step: MarginalProfit) -> str:
         """Return the options of `quorum explain` that list all orders of a step."""
         silent = step.silent if self.kind == "voter" else ()
         return shlex.join(["--orders", self.name, *(word for name in silent for word in ("--silent", name))])
@@ -147,8 +147,8 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
     screen: str
     unanswered: dict[str, int]
     """Questions that a model was never asked, for lack of budget or of a recording."""
-    rows: list[Row]
-    total: Row
+    rows: list[EarningsRow]
+    total: EarningsRow
     coalitions: list[Coalition]
     caveats: tuple[str, ...] = ()
     """Reasons to doubt a share even if its interval excludes zero."""

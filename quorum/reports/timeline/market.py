@@ -21,7 +21,7 @@ OPEN, HIGH, LOW, CLOSE, VOLUME, INTERVAL_NS, PRICE = range(WIDTH + 1)
 TRADE_SIZE = 1
 
 
-class Prices:
+class PriceColumns:
     """The market events of one instrument in journal order, as columns that can grow."""
 
     def __init__(self, instrument: str) -> None:
@@ -155,7 +155,7 @@ class Prices:
         return joined(floats, timeframe.candle_of(began + 1), shares.factor(began))
 
 
-class Exposure(NamedTuple):
+class PositionToValue(NamedTuple):
     """A holding to be valued in the book's currency: a quantity of an instrument, or cash if `instrument` is empty."""
 
     amount: float
@@ -175,7 +175,7 @@ class Lasting(NamedTuple):
     """When a price or a position changed next."""
 
 
-class Market(dict[str, Prices]):
+class PriceHistory(dict[str, PriceColumns]):
     """Prices by instrument. An instrument without market data has no entry."""
 
     def __init__(self) -> None:
@@ -196,7 +196,7 @@ class Market(dict[str, Prices]):
             give_way()
             if len(rows):
                 if instrument not in self:
-                    self[instrument] = Prices(instrument)
+                    self[instrument] = PriceColumns(instrument)
                 self[instrument].extend(frame, rows, seqs[rows], bar_ns)
 
     def forget_before(self, seq: int) -> None:
@@ -208,7 +208,7 @@ class Market(dict[str, Prices]):
 
     def frame_after(self, seq: int, instruments: tuple[str, ...], read: Sequence[str]) -> tuple[Frame, int]:
         """Return the events of the instruments in `read` after a journal position, and the position of the last."""
-        parts = [(self.get(name) or Prices(name)).after(seq) for name in read]
+        parts = [(self.get(name) or PriceColumns(name)).after(seq) for name in read]
         ints, floats = map(np.hstack, zip(*parts, strict=True))
         places = np.repeat([instruments.index(name) for name in read], [each.shape[1] for each, _ in parts])
         order = ints[SEQ].argsort(kind="stable")
@@ -253,7 +253,7 @@ class Market(dict[str, Prices]):
         return Lasting(after, np.asarray(self._seqs[span])[lasts], np.asarray(self._latest[span])[lasts], at[1:][lasts])
 
     def highest_value(
-        self, exposures: Sequence[Exposure], last: Mapping[str, float], lasting: Lasting, grace_ns: int
+        self, exposures: Sequence[PositionToValue], last: Mapping[str, float], lasting: Lasting, grace_ns: int
     ) -> float:
         """Return the highest total value of the holdings at the points in `lasting`; -inf if none can be valued.
 

@@ -16,7 +16,7 @@ import numpy as np
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.state.snapshot import NEVER
 from quorum.archive.layout import MARKET_KINDS
-from quorum.archive.reader.archive import Input, open_archive
+from quorum.archive.reader.archive import InputFiles, open_archive
 from quorum.market.frame import TRADE, WIDTH, Frame, Ints
 from quorum.reports.timeline.timeline import Timeline, seq_of
 from quorum.runtime.garbage_collection import gc_paused
@@ -44,7 +44,7 @@ NO_VOTES = "This run logged only its decisions. Replay it with --log full to see
 class _Facts(msgspec.Struct):
     market_events: int
     journal_entries: int
-    archive: list[Input] = []
+    archive: list[InputFiles] = []
     warm_up: WarmUp | None = None
 
 
@@ -141,7 +141,7 @@ def _archived_frames(run: RunDir, book: Book, facts: _Facts) -> list[Frame] | No
     return None
 
 
-def _market_digests(inputs: list[Input]) -> list[str]:
+def _market_digests(inputs: list[InputFiles]) -> list[str]:
     return [each.sha256 for each in inputs if each.kind in MARKET_KINDS]
 
 

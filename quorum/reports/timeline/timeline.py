@@ -23,7 +23,7 @@ from quorum.market.frame import Floats, Frame, Ints
 from quorum.reports.candles import Curve
 from quorum.reports.projection import Projection
 from quorum.reports.state import BookState
-from quorum.reports.timeline.market import Market
+from quorum.reports.timeline.market import PriceHistory
 from quorum.reports.timeline.valuation import Valuation, decoded_book
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S, E, Event
@@ -98,7 +98,7 @@ class Timeline:
         """The newest settings."""
         self.events: list[Event] = []
         """All events except market data, clock events and those on the shelf."""
-        self.market = Market()
+        self.market = PriceHistory()
         self.first_seq = 1
         self.last_seq = 0
         """Last journal record that the desk has processed. Whoever fills the timeline sets it."""

@@ -12,15 +12,15 @@ from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.policy.setting_changes import permitted, surviving
 from quorum.agents.state.consensus import is_voided, voting_setup
 from quorum.ledger.corporate_actions import with_levels
-from quorum.ledger.margin import Holding, liquidation_price
+from quorum.ledger.margin import MarkedPosition, liquidation_price
 from quorum.ledger.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.ledger.rates import Rates, converted, unrealised_pnl
 from quorum.market.bars import grace_ns
 from quorum.market.calendar import Clock, clocks
 from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import Projection
-from quorum.reports.state import BookState, InstrumentState, Margin, OpenQuestion, QuestionEnd
-from quorum.reports.timeline.market import Exposure, Market
+from quorum.reports.state import BookState, InstrumentStatus, Margin, PendingQuestion, QuestionEnd
+from quorum.reports.timeline.market import PositionToValue, PriceHistory
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
@@ -37,7 +37,7 @@ decoded_book = lru_cache(maxsize=64)(book_of)
 class Valuation:
     """A book's state with its positions valued at market prices. Its dictionaries hold only immutable values."""
 
-    def __init__(self, book: Book, market: Market) -> None:
+    def __init__(self, book: Book, market: PriceHistory) -> None:
         self.book, self._market, self._projection = book, market, Projection()
         self._projection.cash = self._marked = book.cash
         self._peak, self._peak_seq = float(book.cash), 0
@@ -50,7 +50,7 @@ class Valuation:
         self._booked_seq = 0
         self._is_live = False
         self._limits: dict[str, float] = {}
-        self._questions: dict[str, OpenQuestion] = {}
+        self._questions: dict[str, PendingQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
         self._signals: dict[str, decisions.ConsensusReached] = {}
         self._wanted: dict[str, decisions.PositionWanted] = {}
@@ -106,10 +106,10 @@ class Valuation:
         if lasting is None:
             return
         held = [
-            Exposure(float(self._units(name)), name, self._pairs.get(self._currency.get(name, ""), ()))
+            PositionToValue(float(self._units(name)), name, self._pairs.get(self._currency.get(name, ""), ()))
             for name in self._projection.positions
         ]
-        held += [Exposure(float(self._balances.get(name, 0)), "", pairs) for name, pairs in self._pairs.items()]
+        held += [PositionToValue(float(self._balances.get(name, 0)), "", pairs) for name, pairs in self._pairs.items()]
         last = {
             name: self._price(name, lasting.after) or 0.0
             for name in self._projection.positions
@@ -206,12 +206,12 @@ class Valuation:
             if name in self._signals and clock.age(self._signals[name].observed_at, now) >= lifetime:
                 del self._signals[name]
 
-    def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentState:
+    def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentStatus:
         price, priced_at = self._price(name, seq), self._market.priced_at(name, seq)
         held, signal = self._projection.positions.get(name), self._signals.get(name)
         rate = self._rate(name, seq)
         gain = plain(unrealised_pnl(held, self._multipliers[name], exact(price), rate)) if held and price else None
-        return InstrumentState(
+        return InstrumentStatus(
             instrument=name,
             price=price,
             priced_at=priced_at,
@@ -246,11 +246,11 @@ class Valuation:
             expires_at=rules.expires_at or None,
         )
 
-    def _holding(self, instrument: Instrument, seq: int) -> Holding:
+    def _holding(self, instrument: Instrument, seq: int) -> MarkedPosition:
         held, price = self._projection.positions[instrument.id], self._price(instrument.id, seq)
         rate = self._rate(instrument.id, seq)
         cost = converted(multiply(self._units(instrument.id), held.average_price), rate)
-        return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price, rate)
+        return MarkedPosition(instrument, held.quantity, cost, exact(price) if price else held.average_price, rate)
 
     # Settings and commands
 
@@ -289,7 +289,7 @@ class Valuation:
         if not (voters := [model for model in event.models if model not in event.shadows]):
             return
         asked = self._questions.get(event.question)
-        self._questions[event.question] = OpenQuestion(
+        self._questions[event.question] = PendingQuestion(
             request=asked.request if asked else event.id,
             instrument=event.instrument,
             deadline_at=event.deadline_at,

@@ -13,7 +13,7 @@ from msgspec.structs import asdict, replace
 
 from quorum.archive.reader.files import Place
 from quorum.display.formats import day
-from quorum.replay.cassette.find_questions import Estimate, Span, asked_outside, estimate, estimate_of
+from quorum.replay.cassette.find_questions import ArchiveSpan, Estimate, asked_outside, estimate, estimate_of
 from quorum.replay.cassette.gateway import load_asked
 from quorum.replay.process_pool import Pool
 from quorum.reports.measures.sweep_outcomes import sweep_caveats
@@ -26,10 +26,10 @@ from quorum.research.experiments.experiment import Preview, check_periods
 from quorum.research.experiments.model_answers import Asker, left_to_ask
 from quorum.research.experiments.outputs import line_of
 from quorum.research.experiments.plan import drawn
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclude, measure, votes_of
-from quorum.research.recall.question_variants import MIN_CASES, Design, Plan, plan_of, read_history
+from quorum.research.recall.question_variants import MIN_CASES, Design, RecallPlan, plan_of, read_history
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.web_search import searches_web
@@ -59,7 +59,7 @@ class Contest:
         check_periods(plan, Preview(books, Counter()))
         self.field, self._books = field, {candidate.models: each for candidate, each in books.items()}
         self._rows = {candidate.models: plan.rows(candidate, plan.periods) for candidate in books}
-        self._span = Span(next(iter(plan.books.values())).archive, *plan.periods[0][:2])
+        self._span = ArchiveSpan(next(iter(plan.books.values())).archive, *plan.periods[0][:2])
         self.memory_tests = _memory_tests(field.book, self._span.archive, cutoffs, questions) if cutoffs else []
         self.untested = [name for name in cutoffs if all(test.model != name for test in self.memory_tests)]
         """Models with too few questions before their cut-off."""
@@ -111,7 +111,7 @@ class Contest:
     def run(self, folder: Path, cassette: Path, cap: Decimal | None, open_pool: Callable[[], Pool]) -> Leaderboard:
         """Run or resume the contest in a folder, for at most `cap` USD in all. Raises QuorumError."""
         plan = self.field.plan
-        with closing(Store(folder)) as store:
+        with closing(ResultStore(folder)) as store:
             self.ask(asker := Asker(store, cassette, cap))
             with closing(open_pool()) as pool:
                 with progress(len(plan.candidates()) * plan.matrix.samples) as advance:
@@ -260,11 +260,11 @@ def _cutoff(book: Book, voters: Sequence[str], stated: Mapping[str, int]) -> int
     return None if None in days else max(filter(None, days), default=0)
 
 
-def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], questions: int) -> list[Plan]:
+def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], questions: int) -> list[RecallPlan]:
     book = replace(panel, analysts=replace(panel.analysts, models=tuple(cutoffs)))
     horizon_min = max(book.strategy.bias_ttl_min, book.analysts.every_min)
     design = Design(questions, max(MIN_CASES, round(DAYS_PER_QUESTION * questions)), horizon_min)
-    history = read_history(book, Span(archive, None, None), lambda _: None)
+    history = read_history(book, ArchiveSpan(archive, None, None), lambda _: None)
     plans = [plan_of(book, history, name, at, design) for name, at in cutoffs.items()]
     return [each for each in plans if each.before.cases]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorum.research.experiments.matrix_schema import Matrix
-from quorum.research.experiments.plan import BookFile, Plan, Window
+from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
 from quorum.schemas.base import base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values
@@ -68,7 +68,7 @@ KEPT = ("name", "archive", "models", "analysts", "budget", "documents")
 """What a protocol takes from the book, besides the ids of its instruments."""
 
 
-class Entries(NamedTuple):
+class ArenaOptions(NamedTuple):
     """The options of `quorum arena`: which models compete besides the book's own, and under which conditions."""
 
     models: Sequence[str]
@@ -84,14 +84,14 @@ class Entries(NamedTuple):
 class Field(NamedTuple):
     """The models and baselines that compete in an arena, a contest on the same market data."""
 
-    plan: Plan
+    plan: ExperimentPlan
     """Its books replay without the answers that are missing, which count as failures."""
     book: Book
     """The book in which all voters vote."""
     caveats: list[str]
 
 
-def field_of(path: Path, entries: Entries) -> Field:
+def field_of(path: Path, entries: ArenaOptions) -> Field:
     """Read a book, and make its models the entrants of an arena contest. Raises BookError."""
     data = read_settings(path, entries.overrides, entries.archive)
     written, start, end, caveats = build_book(data, path), entries.start, entries.end, []
@@ -122,7 +122,9 @@ def field_of(path: Path, entries: Entries) -> Field:
     file = BookFile(data, partial(build_book, path=path), archive.resolve() if isinstance(archive, Path) else archive)
     matrix = Matrix(books=(path.name,), models=dict(_panels(book, entries.prompts)), samples=entries.samples)
     period = Window(*period_of(book, parse_span(start, end)))
-    return Field(Plan(path.stem, matrix, {path.name: file}, [{}], (period,), book.periods_per_year), book, caveats)
+    return Field(
+        ExperimentPlan(path.stem, matrix, {path.name: file}, [{}], (period,), book.periods_per_year), book, caveats
+    )
 
 
 def _under(name: str, data: dict[str, Any], book: Book) -> dict[str, Any]:

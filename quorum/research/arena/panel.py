@@ -9,7 +9,7 @@ import numpy as np
 
 from quorum.display.formats import number
 from quorum.reports.luck.significance import LEVEL
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.arena import Likeness, SecondRound
 from quorum.research.arena import significance
 from quorum.research.arena.standings import Results
@@ -33,7 +33,7 @@ def likenesses(results: Results, voters: Sequence[str]) -> Iterator[Likeness]:
             yield Likeness((one, other), len(sides), round(100 * same, 4), round(100 * chance, 4), kappa)
 
 
-def second_round_of(book: Book, once: Sequence[Outcome], twice: Sequence[Outcome]) -> SecondRound:
+def second_round_of(book: Book, once: Sequence[SweepOutcome], twice: Sequence[SweepOutcome]) -> SecondRound:
     """Compare the vote's daily results with and without a second round of debate, net of that round's cost."""
     pairs = list(zip(once, twice, strict=True))
     stakes = [(x.votes.stakes, y.votes.stakes) for x, y in pairs]

@@ -18,18 +18,18 @@ from quorum.reports.luck.sharpe import NORMAL, independent_periods
 from quorum.reports.luck.significance import LEVEL
 from quorum.reports.measures.bootstrap import interval_of, stationary_indices
 from quorum.reports.measures.sweep_outcomes import VoteDay
-from quorum.reports.pages.arena import Figure
+from quorum.reports.pages.arena import Percentage
 
 MIN_DAYS = 30
 """With fewer days, a bootstrap interval is too narrow."""
 
 
-def total_return(returns: Floats) -> Figure:
+def total_return(returns: Floats) -> Percentage:
     """Return the total return, averaged over repeated runs, with its interval. `returns` has the shape (runs, days)."""
     return _figure(returns.shape[1], lambda days: np.mean([np.prod(1 + each[days], axis=1) for each in returns], 0) - 1)
 
 
-def drawdown(returns: Floats) -> Figure:
+def drawdown(returns: Floats) -> Percentage:
     """Return the maximum drawdown of daily equity, averaged over repeated runs, with its interval."""
 
     def deepest(daily: Floats) -> Floats:
@@ -40,7 +40,7 @@ def drawdown(returns: Floats) -> Figure:
     return _figure(returns.shape[1], lambda days: np.mean([deepest(each[days]) for each in returns], axis=0))
 
 
-def share(part: Floats, whole: Floats) -> Figure | None:
+def share(part: Floats, whole: Floats) -> Percentage | None:
     """Return the sum of `part` over the sum of `whole`, with its interval.
 
     Days on which `whole` is 0 are ignored. The result is None if no day is left.
@@ -49,11 +49,11 @@ def share(part: Floats, whole: Floats) -> Figure | None:
     return _figure(len(whole), lambda days: part[days].sum(axis=1) / whole[days].sum(axis=1)) if len(whole) else None
 
 
-def _figure(count: int, statistic: Callable[[Ints], Floats]) -> Figure:
+def _figure(count: int, statistic: Callable[[Ints], Floats]) -> Percentage:
     """Return a statistic of so many days in percent, with its 95 % interval. It maps rows of day numbers to values."""
     drawn = [np.round(100 * statistic(days), 4) for days in _resampled(count)]
     lows, highs = zip(*map(interval_of, drawn), strict=True)
-    return Figure(float(drawn[0][0]), *((min(lows), max(highs)) if count >= MIN_DAYS else (None, None)))
+    return Percentage(float(drawn[0][0]), *((min(lows), max(highs)) if count >= MIN_DAYS else (None, None)))
 
 
 @lru_cache(maxsize=2)

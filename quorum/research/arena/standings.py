@@ -9,14 +9,14 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.reports.luck.significance import LEVEL, judge
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.measures.trading_days import returns_per_year
-from quorum.reports.pages.arena import Standing
+from quorum.reports.pages.arena import LeaderboardRow
 from quorum.research.arena import significance
 from quorum.research.arena.entrants import COIN, HOLD
 from quorum.schemas.events.verdicts import NOTHING
 
-Results = Mapping[str, Sequence[Outcome]]
+Results = Mapping[str, Sequence[SweepOutcome]]
 """The outcome of each sample, by entrant."""
 SKILL, PREDICTS, MEMORY, CHANCE, UNKNOWN = "skill", "predicts", "memory", "could be luck", "too few days"
 UNDATED = "could be memory"
@@ -28,7 +28,7 @@ _SENTENCES = {
 }
 
 
-def median_sample(samples: Sequence[Outcome]) -> Outcome:
+def median_sample(samples: Sequence[SweepOutcome]) -> SweepOutcome:
     """Return the repeated run with the median return (the lower of two).
 
     Averaging the runs would understate volatility.
@@ -38,7 +38,7 @@ def median_sample(samples: Sequence[Outcome]) -> Outcome:
 
 def standings_of(
     results: Results, trials: int, periods_per_year: int, cutoffs: Mapping[str, int | None]
-) -> list[Standing]:
+) -> list[LeaderboardRow]:
     """Compute the leaderboard row of each of an arena's entrants from its backtests, the highest return first.
 
     `trials` is the number of tries for which the tests of skill are corrected. `cutoffs` has the last day since 1970
@@ -48,7 +48,7 @@ def standings_of(
     standings = []
     for (name, samples), own, ranks in zip(results.items(), returns, significance.rank_ranges(returns), strict=True):
         votes = significance.columns([each.votes.days for each in samples])
-        standing = Standing(
+        standing = LeaderboardRow(
             name=name,
             is_baseline=name in (COIN, HOLD),
             ranks=ranks,
@@ -69,7 +69,7 @@ def standings_of(
     return sorted(standings, key=lambda each: -each.return_pct.value)
 
 
-def _after(run: Outcome, day: int) -> Outcome:
+def _after(run: SweepOutcome, day: int) -> SweepOutcome:
     """Return what the tests read of a run, without the days up to this one."""
     votes, is_later = run.votes, [each > day for each in run.days]
     daily = {name: tuple(compress(getattr(run, name), is_later)) for name in ("days", "returns", "market", "cash")}
@@ -82,7 +82,9 @@ def _after(run: Outcome, day: int) -> Outcome:
     )
 
 
-def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods_per_year: int) -> Standing:
+def _judged(
+    standing: LeaderboardRow, samples: Sequence[SweepOutcome], trials: int, periods_per_year: int
+) -> LeaderboardRow:
     """Add the tests. Profit alone is no skill, because the book's rule may have made it."""
     run, votes = median_sample(samples), [each.votes for each in samples]
     standing = replace(
@@ -107,7 +109,7 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
     )
 
 
-def conclusions(standings: Sequence[Standing], may_remember: Collection[str]) -> Iterator[str]:
+def conclusions(standings: Sequence[LeaderboardRow], may_remember: Collection[str]) -> Iterator[str]:
     """Yield an arena's conclusions as sentences: which entrant leads, whether significantly, and what
     each has shown.
     """

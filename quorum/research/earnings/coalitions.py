@@ -26,7 +26,7 @@ from quorum.ledger.money import CENT, COST_STEP, add, divide, multiply, plain, q
 from quorum.replay.backtest import backtest
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
 from quorum.replay.cassette.sweep_verdicts import SharedGateway
-from quorum.replay.difference.changes import Change, changed_book
+from quorum.replay.difference.changes import WhatIfChange, changed_book
 from quorum.replay.difference.whatif import check_reproduced, same_sources
 from quorum.replay.process_pool import DIED
 from quorum.reports.measures.trading_watch import TradingWatch
@@ -104,7 +104,7 @@ def changed_orders(before: Orders, after: Orders) -> list[ChangedOrder]:
     return sorted(changed, key=attrgetter("at"))
 
 
-class Played(NamedTuple):
+class CoalitionResult(NamedTuple):
     """The result of a backtest in which only a subset of the models voted. Days count from 1970."""
 
     profit: Decimal
@@ -120,7 +120,7 @@ class Played(NamedTuple):
     stopped_early: bool
 
 
-def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> Played:
+def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> CoalitionResult:
     """Backtest a book in which the voters in `silent` always abstain, and return its profit, orders and model costs.
 
     `encoded` is the book as JSON. It must come from `changed_book`, which checks its code. Raises BookError if the
@@ -137,7 +137,7 @@ def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> Played:
     start, end = (int(shared.frames[i].observed_at[i]) if shared.frames else run.now for i in (0, -1))
     equity = {day: value for day, value in log.equity.items() if _day(start) <= day < _day(end)}
     equity[_day(end)] = run.desk.equity()
-    return Played(
+    return CoalitionResult(
         profit=quantize(subtract(equity[_day(end)], book.cash), CENT),
         profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},
         orders=log.filled(book.features.bar_s * NS_PER_S),
@@ -198,13 +198,13 @@ NOBODY: Silent = frozenset()
 
 def replay_coalitions(
     run: Finished, wanted: Sequence[Silent], archive: Place | None, workers: int, advance: Callable[[int], None]
-) -> dict[Silent, Played]:
+) -> dict[Silent, CoalitionResult]:
     """Repeat a run once for each set of voters in `wanted`, with those voters abstaining, and once with all voting.
 
     Return the results by the set that abstained. `advance` is called with 1 after each backtest. Raises DivergedError
     if the backtest with all voters does not reproduce the run, and BookError if another cannot be run.
     """
-    book = changed_book(run.book, Change())
+    book = changed_book(run.book, WhatIfChange())
     if book.analysts.screen in book.analysts.models and book.consensus.learns:
         raise BookError(
             f"{run.folder}: a screen that also votes cannot be silenced if votes are weighted or calibrated; replay the"
@@ -216,7 +216,7 @@ def replay_coalitions(
             " rollout.candidates"
         )
     order = list(dict.fromkeys((NOBODY, *wanted)))
-    results: dict[Silent, Played] = {}
+    results: dict[Silent, CoalitionResult] = {}
     sources = same_sources(run, archive)
     with closing(replay_each(partial(play, encode(book)), order, sources, book, workers)) as plays:
         for silent, played in zip(order, plays, strict=True):

@@ -25,8 +25,8 @@ from quorum.reports.luck.significance import MIN_TRADES
 from quorum.reports.measures.bootstrap import sum_interval
 from quorum.reports.pages.choice import hindsight_caveats
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.voter_earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings
-from quorum.research.earnings.coalitions import NOBODY, Played, Silent, changed_orders, replay_coalitions
+from quorum.reports.pages.voter_earnings import MIN_DAYS, RULE, Coalition, EarningsRow, MarginalProfit, VoterEarnings
+from quorum.research.earnings.coalitions import NOBODY, CoalitionResult, Silent, changed_orders, replay_coalitions
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.errors import BookError
@@ -75,7 +75,7 @@ def earnings_of(
     )
 
 
-def _few_trades(run: Finished, rows: Sequence[Row]) -> Iterator[str]:
+def _few_trades(run: Finished, rows: Sequence[EarningsRow]) -> Iterator[str]:
     """Yield a warning if the run, or else a voter's share, rests on few trades. A trade takes at least two orders."""
     if (trades := int(run.summary.metrics.get("trades") or 0)) < MIN_TRADES:
         yield f"The run closed only {trades} of the {MIN_TRADES} trades that it takes to tell any share from luck."
@@ -85,7 +85,9 @@ def _few_trades(run: Finished, rows: Sequence[Row]) -> Iterator[str]:
             yield f"{row.name} added or removed fewer than {MIN_TRADES} trades, so its share may be luck."
 
 
-def step_of(run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance) -> Step:
+def step_of(
+    run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance
+) -> MarginalProfit:
     """Return how a run's orders and profit change when the voter `name` votes instead of abstaining.
 
     The voters in `silent` abstain in both backtests. If `name` is `RULE`, return the orders and profit with all voters
@@ -102,13 +104,15 @@ def _subsets(names: Sequence[str]) -> list[Silent]:
     return [frozenset(chosen) for size in range(len(names) + 1) for chosen in combinations(names, size)]
 
 
-def _step(played: Mapping[Silent, Played], voters: Sequence[str], name: str, silent: Silent, most: int | None) -> Step:
+def _step(
+    played: Mapping[Silent, CoalitionResult], voters: Sequence[str], name: str, silent: Silent, most: int | None
+) -> MarginalProfit:
     """Compare a coalition with and without `name`. The rule is compared with not trading."""
     after, before = played[silent], None if name == RULE else played[silent | {name}]
     changed = changed_orders(before.orders if before else {}, after.orders)
     added, removed = sum(each.before is None for each in changed), sum(each.after is None for each in changed)
     listed = sorted(changed, key=lambda each: bool(each.before and each.after))[:most]
-    return Step(
+    return MarginalProfit(
         silent=tuple(each for each in voters if each in silent),
         one_in=len(voters) * comb(len(voters) - 1, len(silent)) if before else 1,
         gain=subtract(after.profit, before.profit if before else ZERO),
@@ -122,7 +126,7 @@ def _step(played: Mapping[Silent, Played], voters: Sequence[str], name: str, sil
 class _Rows:
     """Builds the rows of the voter earnings."""
 
-    def __init__(self, book: Book, played: Mapping[Silent, Played]) -> None:
+    def __init__(self, book: Book, played: Mapping[Silent, CoalitionResult]) -> None:
         self._book, self._played, self._voters = book, played, book.analysts.models
         self._everyone = frozenset(self._voters)
         self._listed = ORDERS_LISTED // (len(self._voters) * len(played) // 2)
@@ -135,7 +139,7 @@ class _Rows:
         for (model, day), cost in bills.items():
             self._daily_bills[model][np.searchsorted(days[:-1], day)] += float(cost)
 
-    def of_models(self) -> list[Row]:
+    def of_models(self) -> list[EarningsRow]:
         played, voters, screen = self._played, self._voters, self._book.analysts.screen
         steps = {
             name: [_step(played, voters, name, silent, self._listed) for silent in played if name not in silent]
@@ -151,14 +155,14 @@ class _Rows:
             rows.append(self._row(screen, "screen", quantize(ZERO, CENT), np.zeros_like(self._daily[NOBODY]), []))
         return rows
 
-    def of_rule(self) -> Row:
+    def of_rule(self) -> EarningsRow:
         step = _step(self._played, self._voters, RULE, self._everyone, self._listed)
         return self._row(RULE, "rule", step.gain, self._daily[self._everyone], [step] if step.added else [])
 
-    def of_book(self) -> Row:
+    def of_book(self) -> EarningsRow:
         return self._row("the book", "total", self._played[NOBODY].profit, self._daily[NOBODY], [])
 
-    def _daily_share(self, name: str, steps: Sequence[Step]) -> Floats:
+    def _daily_share(self, name: str, steps: Sequence[MarginalProfit]) -> Floats:
         share = np.zeros_like(self._daily[NOBODY])
         for step in steps:
             silent = frozenset(step.silent)
@@ -171,12 +175,12 @@ class _Rows:
         kind: Literal["voter", "screen", "rule", "total"],
         share: Decimal,
         daily: Floats,
-        steps: list[Step],
-    ) -> Row:
+        steps: list[MarginalProfit],
+    ) -> EarningsRow:
         billed = [model for model in self._bills if kind == "total" or model == name]
         bill, in_dollars = quantize(total(self._bills[model] for model in billed), CENT), self._book.currency in DOLLARS
         low, high = sum_interval(daily - sum(self._daily_bills[model] for model in billed if in_dollars))
-        return Row(
+        return EarningsRow(
             name=name,
             kind=kind,
             share=share,

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from quorum.archive.reader.archive import NoMarketDataError, open_archive
 from quorum.display.formats import moment
-from quorum.replay.cassette.find_questions import Estimate, Span, estimate
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.replay.cassette.find_questions import ArchiveSpan, Estimate, estimate
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.model_answers import questions
-from quorum.research.experiments.plan import Candidate, Plan, Window, drawn
+from quorum.research.experiments.plan import Configuration, ExperimentPlan, Window, drawn
 from quorum.research.experiments.runner import PROVED_BEST, Runner
-from quorum.research.experiments.scoring import Score, ranked, score, winner
+from quorum.research.experiments.scoring import CombinedScore, ranked, score, winner
 from quorum.research.experiments.sweep import archive_settings, asks
 from quorum.research.experiments.worker import failure
 from quorum.schemas.book.book import Book
@@ -36,14 +36,14 @@ from quorum.storage.trial_log import record_trials
 class Findings(NamedTuple):
     """The results of an experiment: its ranked configurations, and their tests out of sample."""
 
-    ranking: list[Score]
-    training: list[list[Score]]
+    ranking: list[CombinedScore]
+    training: list[list[CombinedScore]]
     """The ranking of each split."""
-    tested: dict[Holdout, list[Outcome]]
+    tested: dict[Holdout, list[SweepOutcome]]
     """One outcome for each seed and sample."""
 
 
-def count_rows(plan: Plan, folds: Folds) -> int:
+def count_rows(plan: ExperimentPlan, folds: Folds) -> int:
     """Return the largest number of backtests that an experiment may need."""
     matrix = plan.matrix
     candidates = plan.count_candidates()
@@ -68,7 +68,7 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
     return Findings(ranking, training, tested)
 
 
-def _rank_and_prove(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Score]]:
+def _rank_and_prove(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[CombinedScore]]:
     """Rank the candidates on each set of windows. The first ranking's best few are proved, and the others' best one."""
     plan = runner.plan
     tried = _try_candidates(runner, selections)
@@ -85,7 +85,7 @@ def _rank_and_prove(runner: Runner, selections: Sequence[Sequence[Window]]) -> l
             tried = _try_candidates(runner, selections)
 
 
-def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, float]:
+def _market(runner: Runner, ranking: Sequence[CombinedScore], book: str) -> dict[int, float]:
     """Return the daily returns of buying a book's instruments once, and holding them over the whole periods.
 
     A window's own buy and hold would pay a fee, and miss the move before its first close, at every window.
@@ -98,7 +98,7 @@ def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, fl
     return {at: each - 1 for at, each in growth.items()}
 
 
-def _against(market: dict[int, float], test: Outcome, window: Window) -> Outcome:
+def _against(market: dict[int, float], test: SweepOutcome, window: Window) -> SweepOutcome:
     """Return the outcome of a test window, with the returns of the window's days as its market.
 
     A day that the window's own run did not count, such as a lone Saturday, is added to the counted day before it.
@@ -111,17 +111,17 @@ def _against(market: dict[int, float], test: Outcome, window: Window) -> Outcome
     return replace(test, market=tuple(each - 1 for each in growth))
 
 
-def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Candidate]]:
+def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Configuration]]:
     """Run candidates on each set of windows, and return them. Searches advance together, to keep all workers busy."""
     plan, listed = runner.plan, runner.plan.candidates()
     if plan.matrix.search is None:
         rows = [row for windows in selections for candidate in listed for row in plan.rows(candidate, windows)]
         runner.run(rows, may_screen=True)
         return [listed] * len(selections)
-    from quorum.research.experiments.search import Study  # noqa: PLC0415 - Optuna is an extra
+    from quorum.research.experiments.search import OptunaSearch  # noqa: PLC0415 - Optuna is an extra
 
-    studies = [(n, Study(plan.matrix.search, base)) for n in range(len(selections)) for base in listed]
-    tried: list[list[Candidate]] = [[] for _ in selections]
+    studies = [(n, OptunaSearch(plan.matrix.search, base)) for n in range(len(selections)) for base in listed]
+    tried: list[list[Configuration]] = [[] for _ in selections]
     while batches := [(n, study, batch) for n, study in studies if (batch := study.ask())]:
         rows = [row for n, _, batch in batches for one in batch for row in plan.rows(one, selections[n])]
         runner.run(rows, may_screen=True)
@@ -131,34 +131,34 @@ def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> l
     return tried
 
 
-def _score(runner: Runner, candidate: Candidate, windows: Sequence[Window]) -> Score:
+def _score(runner: Runner, candidate: Configuration, windows: Sequence[Window]) -> CombinedScore:
     plan = runner.plan
     repeats = [[runner.outcomes[row] for row in repeat] for repeat in plan.repeats(candidate, windows)]
     is_proved = all(outcome.is_proved for repeat in repeats for outcome in repeat)
     return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)._replace(is_proved=is_proved)
 
 
-def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
+def _unchosen(holdout: Holdout, ranking: Sequence[CombinedScore]) -> SweepOutcome:
     """Return the outcome of a split without a winner, which stays in cash."""
     if not ranking[0].metrics:
         return failure("all candidates failed in training")
-    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
+    return SweepOutcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
 
 
 class Preview(NamedTuple):
     """The books of an experiment's configurations, and the number of invalid ones, before any backtest runs."""
 
-    books: dict[Candidate, Book]
+    books: dict[Configuration, Book]
     invalid: Counter[str]
     """Numbers of candidates without a valid book, by reason."""
 
     @property
-    def asking(self) -> dict[Candidate, Book]:
+    def asking(self) -> dict[Configuration, Book]:
         """The configurations, with their books, that must ask external models before their backtests."""
         return {candidate: book for candidate, book in self.books.items() if asks(book)}
 
 
-def preview_of(plan: Plan) -> Preview:
+def preview_of(plan: ExperimentPlan) -> Preview:
     """Build the book of each configuration of an experiment, and count the invalid ones.
 
     Raises BookError if none is valid.
@@ -174,20 +174,20 @@ def preview_of(plan: Plan) -> Preview:
     return preview
 
 
-def _likely_candidates(plan: Plan) -> Iterator[Candidate]:
+def _likely_candidates(plan: ExperimentPlan) -> Iterator[Configuration]:
     """Yield the candidates. A search without scores has its true first batch, and draws the rest at random."""
     if plan.matrix.search is None:
         yield from plan.candidates()
         return
-    from quorum.research.experiments.search import Study  # noqa: PLC0415 - Optuna is an extra
+    from quorum.research.experiments.search import OptunaSearch  # noqa: PLC0415 - Optuna is an extra
 
     for base in plan.candidates():
-        study = Study(plan.matrix.search, base)
+        study = OptunaSearch(plan.matrix.search, base)
         while batch := study.ask():
             yield from batch
 
 
-def check_periods(plan: Plan, preview: Preview) -> None:
+def check_periods(plan: ExperimentPlan, preview: Preview) -> None:
     """Raise ArchiveError if one of an experiment's books has no market data in one of its periods."""
     readers = {(candidate.book, archive_settings(book)): book for candidate, book in preview.books.items()}
     for ((name, _), book), period in product(readers.items(), plan.periods):
@@ -201,7 +201,7 @@ def check_periods(plan: Plan, preview: Preview) -> None:
         )
 
 
-def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> list[Estimate]:
+def estimate_costs(plan: ExperimentPlan, preview: Preview, folds: Folds, cassette: Path) -> list[Estimate]:
     """Estimate what an experiment's unrecorded model calls will cost, if every configuration is tested.
 
     No model is asked.
@@ -211,12 +211,15 @@ def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -
     distinct = {}
     for candidate, listed in preview.asking.items():
         for row in plan.rows(candidate, windows):
-            book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window[:3])
+            book, span = (
+                drawn(listed, row.seed, row.sample),
+                ArchiveSpan(plan.books[candidate.book].archive, *row.window[:3]),
+            )
             distinct[questions(book, span)] = book, span
     return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]
 
 
-def price_sentence(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
+def price_sentence(plan: ExperimentPlan, preview: Preview, folds: Folds, cassette: Path) -> str:
     """Return a sentence on the likely and the worst-case cost of an experiment's model calls that are not cached."""
     found = estimate_costs(plan, preview, folds, cassette)
     if not found:

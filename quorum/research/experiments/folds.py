@@ -20,8 +20,8 @@ import numpy as np
 from quorum.archive.reader.archive import NoMarketDataError, open_archive
 from quorum.market.frame import Ints
 from quorum.research.experiments.matrix_schema import WalkForward
-from quorum.research.experiments.plan import BookFile, Plan, Window
-from quorum.research.splits import Leg, Split, combinatorial_paths, combinatorial_splits, walk_forward
+from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
+from quorum.research.splits import Split, TrackPart, combinatorial_paths, combinatorial_splits, walk_forward
 from quorum.schemas.base import NS_PER_DAY
 
 
@@ -40,7 +40,7 @@ class Folds(NamedTuple):
     paths: list[list[Holdout]]
 
 
-def folds_of(plan: Plan) -> Folds:
+def folds_of(plan: ExperimentPlan) -> Folds:
     """Build an experiment's train/test splits from the days on which all its books have prices.
 
     The result is empty if the experiment has no `validation`. Raises QuorumError if the days are too few.
@@ -56,7 +56,7 @@ def folds_of(plan: Plan) -> Folds:
     count, purge = len(days), how.purge_days
     if isinstance(how, WalkForward):
         splits = walk_forward(count, how.train_days, how.test_days, purge=purge, anchored=how.anchored)
-        paths = [[Leg(number, split.test) for number, split in enumerate(splits)]]
+        paths = [[TrackPart(number, split.test) for number, split in enumerate(splits)]]
     else:
         splits = combinatorial_splits(count, how.groups, how.test_groups, purge=purge, embargo=how.embargo_days)
         paths = combinatorial_paths(count, how.groups, how.test_groups)

@@ -13,7 +13,7 @@ from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.connectors.store.protocol import place_of
 from quorum.research.experiments.folds import joined
 from quorum.research.experiments.matrix_schema import Matrix, RankBy
-from quorum.research.experiments.plan import BookFile, Plan, Window
+from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
 from quorum.research.experiments.sweep import MEASURING, check_comparable, settings_of
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import archive_of, build_book, read_settings
@@ -21,7 +21,7 @@ from quorum.storage.book.overrides import check_not_varied, parse_vary
 from quorum.storage.time_span import parse_span
 
 
-def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
+def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
     """Read an experiment's YAML file and the books that it names. Raises BookError with the file and the reason.
 
     `overrides` are the `PATH=VALUE` texts of `--set`, which apply to every book.
@@ -56,7 +56,9 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
     for setting in MEASURING:
         if len({getattr(book, setting) for book in built}) > 1:
             raise BookError(f"{path}: its books differ in {setting}, so they are measured differently; use one value")
-    return Plan(path.stem, matrix, books, settings, joined(periods, list(books.values())), built[0].periods_per_year)
+    return ExperimentPlan(
+        path.stem, matrix, books, settings, joined(periods, list(books.values())), built[0].periods_per_year
+    )
 
 
 def _periods(matrix: Matrix) -> tuple[Window, ...]:

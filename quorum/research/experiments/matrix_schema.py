@@ -23,7 +23,7 @@ class Period(Section, frozen=True, kw_only=True):
     end: str | None = msgspec.field(default=None, name="to")
 
 
-class Range(Section, frozen=True, kw_only=True):
+class SearchRange(Section, frozen=True, kw_only=True):
     """The range in which a parameter is searched, including both ends. Values are integers if both ends are."""
 
     low: int | float
@@ -39,7 +39,7 @@ class Range(Section, frozen=True, kw_only=True):
 class Search(Section, frozen=True, kw_only=True):
     """A parameter search with Optuna: the ranges or values to try, by path in the book, and the number of trials."""
 
-    parameters: Annotated[dict[str, Range | Values], Meta(min_length=1)]
+    parameters: Annotated[dict[str, SearchRange | Values], Meta(min_length=1)]
     trials: Count
     seed: Annotated[int, Meta(ge=0, lt=2**32)] = 0
 

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.budget import CappedBudget
 from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
-from quorum.replay.cassette.find_questions import MOSTLY, Span, record_span, unanswered, unusable
+from quorum.replay.cassette.find_questions import MOSTLY, ArchiveSpan, record_span, unanswered, unusable
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.progress import asking_progress
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.sweep import archive_settings, question_settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings
@@ -30,7 +30,7 @@ from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallSta
 from quorum.storage.cassette import read_entries
 
 
-def questions(book: Book, span: Span) -> tuple[object, ...]:
+def questions(book: Book, span: ArchiveSpan) -> tuple[object, ...]:
     """Return a key that is equal for backtests that would ask the models the same questions."""
     return span, archive_settings(book), question_settings(book)
 
@@ -46,7 +46,7 @@ class Asker:
 
     verdicts = None
 
-    def __init__(self, store: Store, cassette: Path, budget_usd: Decimal | None) -> None:
+    def __init__(self, store: ResultStore, cassette: Path, budget_usd: Decimal | None) -> None:
         """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""
         self.cassette, folder = cassette.resolve(), store.folder.resolve()
         place = os.path.relpath(self.cassette, folder)
@@ -59,7 +59,7 @@ class Asker:
         self._cap = budget_usd or NOTHING
         self._asked: dict[tuple[object, ...], str] = {}
 
-    def ask(self, book: Book, span: Span) -> str:
+    def ask(self, book: Book, span: ArchiveSpan) -> str:
         """Ask the models the questions of one backtest, and save their answers in the cassette.
 
         Return why answers are missing or unusable, or "" if none is. Raises KeyboardInterrupt if interrupted.
@@ -106,7 +106,7 @@ class Asker:
         own = book.budget.per_run_usd
         return replace(book, budget=replace(book.budget, per_run_usd=self._cap if own is None else min(own, self._cap)))
 
-    def _record(self, book: Book, span: Span) -> str:
+    def _record(self, book: Book, span: ArchiveSpan) -> str:
         book, stopping = self._capped(book), threading.Event()
         with asking_progress(stopping.set) as show:
             asked = record_span(

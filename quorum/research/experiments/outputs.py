@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.replay.process_pool import Pool
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import write_choice
 from quorum.reports.pages.figures import Line, LineKind
 from quorum.reports.pages.sweep import outcome_columns
@@ -23,11 +23,11 @@ from quorum.research.experiments.experiment import Findings, count_rows, run_exp
 from quorum.research.experiments.folds import Folds
 from quorum.research.experiments.model_answers import Asker
 from quorum.research.experiments.page import page_of
-from quorum.research.experiments.plan import SEEDED, Plan, Row
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.plan import SEEDED, ExperimentPlan, PlannedRun
+from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import winner
-from quorum.research.experiments.summary import SUMMARY, Summary, choice_of, summarize
+from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, choice_of, summarize
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError
 from quorum.storage.atomic_folder import NewFolder
@@ -39,7 +39,7 @@ PAGE = "experiment.html"
 MAX_PATHS_DRAWN = 30
 
 
-def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: Summary) -> None:
+def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: ExperimentSummary) -> None:
     """Write an experiment's result tables, HTML page and summary into an empty folder."""
     rows = sorted(runner.outcomes, key=repr)
     pq.write_table(_results(runner, folds, found, rows), folder / RESULTS, compression="zstd")
@@ -69,7 +69,7 @@ def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
     return {"trains_splits": trains, "tests_splits": tests}
 
 
-def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row]) -> pa.Table:
+def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[PlannedRun]) -> pa.Table:
     outcomes = [replace(runner.outcomes[row], setting=row.candidate.setting) for row in rows]
     table = arrow_table(outcome_columns(outcomes, trades=COUNT, warmed=pa.bool_()), outcomes)
     columns: dict[str, Any] = {"row": range(len(rows))} | {name: table[name] for name in outcomes[0].setting}
@@ -84,7 +84,7 @@ def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row])
     return pa.table(columns | {name: table[name] for name in table.column_names})
 
 
-def _returns(outcomes: Sequence[Outcome]) -> pa.Table:
+def _returns(outcomes: Sequence[SweepOutcome]) -> pa.Table:
     return pa.table(
         {
             "row": np.repeat(np.arange(len(outcomes)), [len(outcome.days) for outcome in outcomes]),
@@ -106,7 +106,7 @@ def _lines(runner: Runner, folds: Folds, found: Findings) -> list[Line]:
     return lines
 
 
-def line_of(name: str, colour: str, kind: LineKind, outcomes: Sequence[Outcome]) -> Line:
+def line_of(name: str, colour: str, kind: LineKind, outcomes: Sequence[SweepOutcome]) -> Line:
     """Return a chart line of the cumulative return of consecutive backtests, in percent."""
     days = [at for outcome in outcomes for at in outcome.days]
     growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
@@ -118,12 +118,14 @@ def line_of(name: str, colour: str, kind: LineKind, outcomes: Sequence[Outcome])
     return Line(name, colour, kind, [at * NS_PER_DAY // NS_PER_S for at in drawn], [by_day[at] for at in drawn])
 
 
-def run_into(folder: Path, plan: Plan, folds: Folds, pool: Pool, cassette: Path) -> tuple[Summary, int]:
+def run_into(
+    folder: Path, plan: ExperimentPlan, folds: Folds, pool: Pool, cassette: Path
+) -> tuple[ExperimentSummary, int]:
     """Run or resume an experiment in a folder, and write its results there.
 
     Return its summary, and the number of backtests that were run now and not loaded from an earlier attempt.
     """
-    with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
+    with closing(ResultStore(folder)) as store, progress(count_rows(plan, folds)) as advance:
         asker = Asker(store, cassette, plan.matrix.budget_usd)
         runner = Runner(plan, store, pool, asker, advance)
         found = run_experiment(runner, folds)

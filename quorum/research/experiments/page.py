@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from quorum.display.formats import measured, number
 from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.pages.figures import Line, ReturnsChart
-from quorum.reports.pages.sweep_page import MAX_ROWS, Cell, Page, Table, ranking_table
+from quorum.reports.pages.sweep_page import MAX_ROWS, Cell, PageTable, SweepPage, ranking_table
 from quorum.research.experiments.scoring import DRAWDOWN, Metrics
-from quorum.research.experiments.summary import HOW_RANKED, SUMMARY, Entry, SplitResult, Summary
+from quorum.research.experiments.summary import HOW_RANKED, SUMMARY, ExperimentSummary, RankingLine, SplitResult
 
 _CHAINS = (
     "Each split chooses on its training days alone. Each test window starts without a position, with indicators warmed"
@@ -21,12 +21,12 @@ _FIRST_DRAW = (
 )
 
 
-def shown_metrics(summary: Summary) -> list[Metric]:
+def shown_metrics(summary: ExperimentSummary) -> list[Metric]:
     """Return the metrics that an experiment's ranking shows: the one ranked by, then return, drawdown and Sharpe."""
     return [METRICS[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
 
 
-def page_of(summary: Summary, lines: list[Line]) -> Page:
+def page_of(summary: ExperimentSummary, lines: list[Line]) -> SweepPage:
     """Return the page of an experiment, whose chart has these lines."""
     metrics = shown_metrics(summary)
     is_repeated = summary.matrix.seeds * summary.matrix.samples > 1
@@ -35,15 +35,15 @@ def page_of(summary: Summary, lines: list[Line]) -> Page:
     if summary.splits:
         chains = [{"Chain": Cell(str(n))} | _figures(path, metrics) for n, path in enumerate(summary.paths)]
         splits = [_split(n, split, metrics[0]) for n, split in enumerate(summary.splits)]
-        tables.append(Table("Out of sample", _CHAINS + _SHARED_DAYS * (len(chains) > 1), chains))
-        tables.append(Table("Splits", "", splits))
+        tables.append(PageTable("Out of sample", _CHAINS + _SHARED_DAYS * (len(chains) > 1), chains))
+        tables.append(PageTable("Splits", "", splits))
     ranks = enumerate(summary.ranking[:MAX_ROWS], start=1)
     rows = [(_entry(rank, entry, metrics, is_repeated=is_repeated), entry.is_proved) for rank, entry in ranks]
     tables.append(
         ranking_table(f"In hindsight, by {metrics[0].label}", HOW_RANKED, rows, len(summary.ranking), SUMMARY)
     )
 
-    return Page(
+    return SweepPage(
         title=f"{len(summary.ranking):,} candidates in {summary.rows:,} rows",
         facts=["Quorum experiment", summary.name, f"${number(float(summary.spent_usd))} spent on models"],
         conclusions=[summary.conclusion, summary.out_of_sample],
@@ -78,7 +78,7 @@ def _split(n: int, split: SplitResult, by: Metric) -> dict[str, Cell]:
     }
 
 
-def _entry(rank: int, entry: Entry, metrics: Sequence[Metric], *, is_repeated: bool) -> dict[str, Cell]:
+def _entry(rank: int, entry: RankingLine, metrics: Sequence[Metric], *, is_repeated: bool) -> dict[str, Cell]:
     cells = {"Rank": Cell(entry.excluded or str(rank), rank)}
     cells |= {place: Cell(str(value), value) for place, value in entry.setting.items()}
     cells |= _figures(entry.metrics, metrics)

@@ -47,7 +47,7 @@ class BookFile(NamedTuple):
     archive: Place
 
 
-class Candidate(NamedTuple):
+class Configuration(NamedTuple):
     """One configuration that an experiment can choose: a combination of a book, models and parameters."""
 
     book: str
@@ -61,17 +61,17 @@ class Candidate(NamedTuple):
         return dict([("book", self.book), *models, *self.parameters])
 
 
-class Row(NamedTuple):
+class PlannedRun(NamedTuple):
     """One backtest of an experiment: a configuration with its period, seed and sample."""
 
-    candidate: Candidate
+    candidate: Configuration
     window: Window
     seed: int
     sample: int
 
 
 @dataclass(frozen=True)
-class Plan:
+class ExperimentPlan:
     """An experiment's definition, with the books that it names loaded and its dates parsed."""
 
     name: str
@@ -80,7 +80,7 @@ class Plan:
     settings: Sequence[Setting]
     periods: tuple[Window, ...]
     periods_per_year: int
-    _built: dict[Candidate, Book] = field(default_factory=dict, init=False)
+    _built: dict[Configuration, Book] = field(default_factory=dict, init=False)
     _first_of_kind: dict[object, Book] = field(default_factory=dict, init=False)
     _files: dict[tuple[str, ...], object] = field(default_factory=dict, init=False)
 
@@ -89,21 +89,21 @@ class Plan:
         listed = len(self.books) * (len(self.matrix.models) or 1) * len(self.settings)
         return listed * (self.matrix.search.trials if self.matrix.search else 1)
 
-    def candidates(self) -> list[Candidate]:
+    def candidates(self) -> list[Configuration]:
         """Return every combination of book, models and listed parameters."""
         axes = product(self.books, list(self.matrix.models) or [""], self.settings)
-        return [Candidate(book, models, tuple(setting.items())) for book, models, setting in axes]
+        return [Configuration(book, models, tuple(setting.items())) for book, models, setting in axes]
 
-    def repeats(self, candidate: Candidate, windows: Sequence[Window]) -> list[list[Row]]:
+    def repeats(self, candidate: Configuration, windows: Sequence[Window]) -> list[list[PlannedRun]]:
         """Return a configuration's backtests over some periods, as one list for each seed and sample."""
         draws = product(range(self.matrix.seeds), range(self.matrix.samples))
-        return [[Row(candidate, window, seed, sample) for window in windows] for seed, sample in draws]
+        return [[PlannedRun(candidate, window, seed, sample) for window in windows] for seed, sample in draws]
 
-    def rows(self, candidate: Candidate, windows: Sequence[Window]) -> list[Row]:
+    def rows(self, candidate: Configuration, windows: Sequence[Window]) -> list[PlannedRun]:
         """Return all of a configuration's backtests over some periods."""
         return [row for repeat in self.repeats(candidate, windows) for row in repeat]
 
-    def book(self, candidate: Candidate) -> Book:
+    def book(self, candidate: Configuration) -> Book:
         """Return the book of one configuration, with its models and parameters applied. Raises QuorumError.
 
         Books that differ only in their strategy's parameters, or in the signal that they follow, are built only once.
@@ -117,7 +117,7 @@ class Plan:
             self._built[candidate] = _with_strategy(self._first_of_kind[kind], own)
         return self._built[candidate]
 
-    def _build(self, candidate: Candidate) -> Book:
+    def _build(self, candidate: Configuration) -> Book:
         file = self.books[candidate.book]
         with_models = with_values(file.data, self.matrix.models.get(candidate.models, {}))
         book = file.build(with_values(with_models, dict(candidate.parameters)))

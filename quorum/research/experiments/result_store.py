@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.files.untrusted_paths import check_plain
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.study import BACKTESTS
 
@@ -23,7 +23,7 @@ _SETUP = (
 )
 
 
-class Store:
+class ResultStore:
     """An SQLite cache of an experiment's finished backtests, from which it resumes. One process may use it at a time.
 
     Every method raises ArchiveError if the file cannot be used.
@@ -43,12 +43,12 @@ class Store:
             self.close()
             raise
 
-    def find(self, key: str, answers: Container[str]) -> Outcome | None:
+    def find(self, key: str, answers: Container[str]) -> SweepOutcome | None:
         """Return a stored backtest result, if its cache of model answers had one of the digests in `answers`."""
         found = self._execute("SELECT answers, outcome FROM outcomes WHERE key = ?", key)
-        return msgspec.msgpack.decode(found[0][1], type=Outcome) if found and found[0][0] in answers else None
+        return msgspec.msgpack.decode(found[0][1], type=SweepOutcome) if found and found[0][0] in answers else None
 
-    def add(self, key: str, answers: str, outcome: Outcome) -> None:
+    def add(self, key: str, answers: str, outcome: SweepOutcome) -> None:
         """Save a backtest's result under its `Job.key`. `answers` is the digest of the cassette that it read."""
         encoded = msgspec.msgpack.encode(outcome, enc_hook=list)
         self._execute("REPLACE INTO outcomes VALUES (?, ?, ?)", key, answers, encoded)

@@ -18,16 +18,16 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
-from quorum.display.console import Bar
-from quorum.replay.cassette.find_questions import Span, asked_outside
+from quorum.display.console import ProgressBar
+from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside
 from quorum.replay.process_pool import DIED, Pool
 from quorum.replay.settings import Sources
-from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE, Outcome
+from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE, SweepOutcome
 from quorum.research.experiments import worker
-from quorum.research.experiments.plan import Candidate, Plan, Row, drawn
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.plan import Configuration, ExperimentPlan, PlannedRun, drawn
+from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.sweep import archive_settings, asks
-from quorum.research.experiments.worker import Job, cassette_history, code_digest, data_digest, failure
+from quorum.research.experiments.worker import BacktestJob, cassette_history, code_digest, data_digest, failure
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
@@ -40,7 +40,7 @@ Advance = Callable[[int, int], None]
 """Receives the number of backtests that just ended, and by how many the total has shrunk or, if negative, grown."""
 
 
-class Answers(Protocol):
+class AnswerSources(Protocol):
     """Where backtests find the answers of models."""
 
     @property
@@ -51,7 +51,7 @@ class Answers(Protocol):
     def cassette(self) -> Path | None:
         """The folder to which new answers are added."""
 
-    def ask(self, book: Book, span: Span, /) -> str:
+    def ask(self, book: Book, span: ArchiveSpan, /) -> str:
         """Ask what a backtest will need, and return why answers are missing, or "" if none is."""
 
 
@@ -66,18 +66,18 @@ class Runner:
 
     def __init__(
         self,
-        plan: Plan,
-        store: Store | None,
+        plan: ExperimentPlan,
+        store: ResultStore | None,
         pool: Pool,
-        answers: Answers,
+        answers: AnswerSources,
         advance: Advance,
         *,
         scores_votes: bool = False,
     ) -> None:
-        """Without a `store`, nothing is kept for a later run. `scores_votes` adds `Outcome.votes`."""
+        """Without a `store`, nothing is kept for a later run. `scores_votes` adds `SweepOutcome.votes`."""
         self.plan = plan
-        self.outcomes: dict[Row, Outcome] = {}
-        self.books: dict[Row, Book] = {}
+        self.outcomes: dict[PlannedRun, SweepOutcome] = {}
+        self.books: dict[PlannedRun, Book] = {}
         self.replayed = 0
         self._store = store
         self._pool = pool
@@ -85,13 +85,13 @@ class Runner:
         self._advance = advance
         self._scores_votes = scores_votes
         self._digests: dict[tuple[object, ...], str] = {}
-        self._newest = Outcome(setting={})
+        self._newest = SweepOutcome(setting={})
 
-        self._handed_over: dict[Row, str] = {}
-        self._disproved: Row | None = None
+        self._handed_over: dict[PlannedRun, str] = {}
+        self._disproved: PlannedRun | None = None
         self._has_sampled = False
 
-    def run(self, rows: Sequence[Row], *, may_screen: bool = False) -> None:
+    def run(self, rows: Sequence[PlannedRun], *, may_screen: bool = False) -> None:
         """Run these backtests, or load their stored results, and add the results to `outcomes`.
 
         With `may_screen`, some results may be unproved. The caller then passes its best rows to `prove`.
@@ -102,7 +102,7 @@ class Runner:
             self._screen(new)
         self._replay([row for row in new if row not in self.outcomes])
 
-    def prove(self, best: Iterable[Row]) -> bool:
+    def prove(self, best: Iterable[PlannedRun]) -> bool:
         """Repeat the screened ones among these rows in the full engine, and on the first call some random ones too.
 
         Return whether `outcomes` have changed, so that the caller must run and rank its rows again. If a proof
@@ -142,11 +142,11 @@ class Runner:
         for why, count in sorted(reasons.items(), key=lambda each: (-each[1], each[0]))[:REASONS_NAMED]:
             yield f"{count:,} of {len(self.outcomes):,} rows ran in the full engine, which is slower, because {why}."
 
-    def as_written(self, candidate: Candidate) -> list[Outcome]:
+    def as_written(self, candidate: Configuration) -> list[SweepOutcome]:
         """Return a configuration's result in each period, without random variations of costs or answers."""
         return [self.outcomes[row] for row in self.plan.repeats(candidate, self.plan.periods)[0]]
 
-    def job(self, row: Row) -> Job:
+    def job(self, row: PlannedRun) -> BacktestJob:
         """Return what a worker needs for a row. Raises QuorumError if its book is invalid or it has no data."""
         start, end, warm_from, _ = row.window
         book = drawn(self.plan.book(row.candidate), row.seed, row.sample)
@@ -161,13 +161,13 @@ class Runner:
         data = sources, warm_from, archive_settings(book)
         if data not in self._digests:
             self._digests[data] = data_digest(sources, warm_from, book)
-        job = Job(book, sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
+        job = BacktestJob(book, sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
         return job._replace(scores_votes=self._scores_votes)
 
-    def _jobs(self, rows: Sequence[Row]) -> list[tuple[Job, list[Row]]]:
+    def _jobs(self, rows: Sequence[PlannedRun]) -> list[tuple[BacktestJob, list[PlannedRun]]]:
         """Return the distinct jobs of some rows, each with its rows, sorted by their data. Invalid rows fail here."""
-        jobs: dict[str, Job] = {}
-        rows_of = defaultdict[str, list[Row]](list)
+        jobs: dict[str, BacktestJob] = {}
+        rows_of = defaultdict[str, list[PlannedRun]](list)
         for row in rows:
             try:
                 job = self.job(row)
@@ -179,7 +179,7 @@ class Runner:
             rows_of[key].append(row)
         return sorted(((job, rows_of[key]) for key, job in jobs.items()), key=lambda each: each[0].data)
 
-    def _screen(self, rows: Sequence[Row]) -> None:
+    def _screen(self, rows: Sequence[PlannedRun]) -> None:
         allowed = []
         for job, alike in self._jobs(rows):
             try:
@@ -195,7 +195,7 @@ class Runner:
             else:
                 self._note(alike, result, is_new=True)
 
-    def _replay(self, rows: Sequence[Row]) -> None:
+    def _replay(self, rows: Sequence[PlannedRun]) -> None:
         history = cassette_history(self._answers.cassette)
         missing = []
         for job, alike in self._jobs(rows):
@@ -211,7 +211,7 @@ class Runner:
                 self._store.add(sent[index].key, sent[index].answers, result)
             self._note(missing[index][1], result, is_new=True)
 
-    def _without_replay(self, job: Job, history: list[str]) -> Outcome | None:
+    def _without_replay(self, job: BacktestJob, history: list[str]) -> SweepOutcome | None:
         """Return the stored outcome, or ask the models and return a failure if answers are missing.
 
         A book that had all its answers is not affected by later ones. One that goes on without them may be.
@@ -222,10 +222,12 @@ class Runner:
         stored = self._store.find(job.key, usable) if self._store else None
         if stored or not asks(book):
             return stored
-        missing = self._answers.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns))
+        missing = self._answers.ask(
+            book, ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns)
+        )
         return failure(missing) if missing else None
 
-    def _note(self, rows: Sequence[Row], outcome: Outcome | None, *, is_new: bool = False) -> None:
+    def _note(self, rows: Sequence[PlannedRun], outcome: SweepOutcome | None, *, is_new: bool = False) -> None:
         """Keep the outcome of some rows. None means that its process has died."""
         if outcome is None:
             outcome = failure(f"{DIED}, or it took longer than timeout_s" if self.plan.matrix.timeout_s else DIED)
@@ -243,10 +245,10 @@ class Runner:
         self._advance(is_new, len(rows) - is_new)
 
 
-def agree(screened: Outcome, proved: Outcome) -> bool:
+def agree(screened: SweepOutcome, proved: SweepOutcome) -> bool:
     """Return whether a screened outcome has the trades of the full engine's, and nearly its equity on every day."""
 
-    def facts(outcome: Outcome) -> tuple[object, ...]:
+    def facts(outcome: SweepOutcome) -> tuple[object, ...]:
         return outcome.failure, outcome.trades, outcome.fills, outcome.traded_to_the_end, outcome.days
 
     if facts(screened) != facts(proved):
@@ -261,7 +263,7 @@ def progress(rows: int) -> Iterator[Advance]:
 
     Cached results are taken off the total, so they do not distort the time left.
     """
-    with Bar() as bar:
+    with ProgressBar() as bar:
         task = bar.add_task("backtests", total=rows)
 
         def advance(ended: int, spared: int) -> None:

@@ -10,10 +10,10 @@ import numpy as np
 
 from quorum.reports.measures.curves import Curve
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.research.experiments.matrix_schema import RankBy
-from quorum.research.experiments.plan import Candidate
+from quorum.research.experiments.plan import Configuration
 from quorum.schemas.base import NS_PER_DAY
 
 Metrics = dict[str, float | None]
@@ -21,10 +21,10 @@ DRAWDOWN = "max_drawdown_pct"
 FAILED = "failed"
 
 
-class Score(NamedTuple):
+class CombinedScore(NamedTuple):
     """The combined metrics of one configuration over all its backtests in an experiment."""
 
-    candidate: Candidate
+    candidate: Configuration
     metrics: Metrics
     """Means over seeds and samples."""
     excluded: str = ""
@@ -37,7 +37,9 @@ class Score(NamedTuple):
     """Whether all its backtests ran in the full engine."""
 
 
-def score(candidate: Candidate, repeats: Sequence[Sequence[Outcome]], rank_by: RankBy, periods_per_year: int) -> Score:
+def score(
+    candidate: Configuration, repeats: Sequence[Sequence[SweepOutcome]], rank_by: RankBy, periods_per_year: int
+) -> CombinedScore:
     """Score one configuration of an experiment. `repeats` has its backtests' results for each seed and sample.
 
     If any backtest stopped trading early, the configuration is excluded: stopping also stops losses, which would
@@ -45,30 +47,30 @@ def score(candidate: Candidate, repeats: Sequence[Sequence[Outcome]], rank_by: R
     """
     outcomes = [outcome for repeat in repeats for outcome in repeat]
     if any(outcome.failure for outcome in outcomes):
-        return Score(candidate, {}, FAILED)
+        return CombinedScore(candidate, {}, FAILED)
     each = [repeat[0].metrics if len(repeat) == 1 else chained(repeat, periods_per_year) for repeat in repeats]
     metrics = mean_of(each)
     if stops := [outcome.stopped.at for outcome in outcomes if outcome.stopped]:
-        return Score(candidate, metrics, f"stopped on {min(stops)[:10]}")
+        return CombinedScore(candidate, metrics, f"stopped on {min(stops)[:10]}")
     if not all(any(outcome.fills for outcome in repeat) for repeat in repeats):
-        return Score(candidate, metrics, "never traded")
+        return CombinedScore(candidate, metrics, "never traded")
     if (mean := metrics[rank_by]) is None:
-        return Score(candidate, metrics, f"has no {rank_by}")
+        return CombinedScore(candidate, metrics, f"has no {rank_by}")
     values = [one[rank_by] or 0.0 for one in each]
-    return Score(candidate, metrics, "", -mean if rank_by == DRAWDOWN else mean, (min(values), max(values)))
+    return CombinedScore(candidate, metrics, "", -mean if rank_by == DRAWDOWN else mean, (min(values), max(values)))
 
 
-def ranked(scores: Iterable[Score]) -> list[Score]:
+def ranked(scores: Iterable[CombinedScore]) -> list[CombinedScore]:
     """Sort scores, the best first and the excluded last. Ties keep their order."""
     return sorted(scores, key=lambda one: (one.merit is None, one.excluded == FAILED, -(one.merit or 0)))
 
 
-def winner(ranking: Sequence[Score]) -> Score | None:
+def winner(ranking: Sequence[CombinedScore]) -> CombinedScore | None:
     """Return the best score of a sorted ranking, or None if every configuration is excluded from winning."""
     return None if ranking[0].excluded else ranking[0]
 
 
-def chained(outcomes: Sequence[Outcome], periods_per_year: int) -> Metrics:
+def chained(outcomes: Sequence[SweepOutcome], periods_per_year: int) -> Metrics:
     """Measure runs as if each began with the equity at which the one before it ended."""
     daily, cash, market = np.hstack([(each.returns, each.cash_returns, each.market) for each in outcomes])
     yearly = returns_per_year([at for outcome in outcomes for at in outcome.days], periods_per_year)

@@ -11,8 +11,8 @@ from math import inf
 
 import optuna
 
-from quorum.research.experiments.matrix_schema import Range, Search
-from quorum.research.experiments.plan import Candidate
+from quorum.research.experiments.matrix_schema import Search, SearchRange
+from quorum.research.experiments.plan import Configuration
 from quorum.schemas.book.parse import Scalar
 
 BATCH = 8
@@ -20,10 +20,10 @@ DIGITS = 4
 """Significant digits of a proposed number, so that people can copy it into a book."""
 
 
-class Study:
+class OptunaSearch:
     """One Optuna search for parameters. It sees only the scores that it is given, and no market data."""
 
-    def __init__(self, search: Search, base: Candidate) -> None:
+    def __init__(self, search: Search, base: Configuration) -> None:
         """Search the parameters to add to `base`."""
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         sampler = optuna.samplers.TPESampler(seed=search.seed, n_startup_trials=BATCH)
@@ -31,7 +31,7 @@ class Study:
         self._space, self._base, self._left = search.parameters, base, search.trials
         self._asked: list[optuna.Trial] = []
 
-    def ask(self) -> list[Candidate]:
+    def ask(self) -> list[Configuration]:
         """Return the next batch of configurations that Optuna wants tested; an empty list after the last trial."""
         self._asked = [self._study.ask() for _ in range(min(BATCH, self._left))]
         self._left -= len(self._asked)
@@ -45,7 +45,7 @@ class Study:
 
     def _value(self, trial: optuna.Trial, path: str) -> Scalar:
         values = self._space[path]
-        if not isinstance(values, Range):
+        if not isinstance(values, SearchRange):
             return values[trial.suggest_categorical(path, range(len(values)))]
         low, high = values.low, values.high
         if isinstance(low, int) and isinstance(high, int):

@@ -18,7 +18,7 @@ from quorum.market.frame import Floats
 from quorum.reports.luck import significance
 from quorum.reports.luck.significance import Significance
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.sweep_outcomes import Outcome, Setting, sweep_caveats
+from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, sweep_caveats
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.reports.pages.choice import Choice, Chosen, hindsight_caveats
 from quorum.research.experiments.experiment import Findings
@@ -26,7 +26,7 @@ from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.plan import Window, drawn
 from quorum.research.experiments.runner import Runner
-from quorum.research.experiments.scoring import Metrics, Score, chained, mean_of, winner
+from quorum.research.experiments.scoring import CombinedScore, Metrics, chained, mean_of, winner
 from quorum.schemas.base import NS_PER_DAY
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
@@ -34,7 +34,7 @@ MAX_WINDOWS_NAMED = 3
 SUMMARY = "experiment_summary.json"
 
 
-class Entry(msgspec.Struct, frozen=True):
+class RankingLine(msgspec.Struct, frozen=True):
     """One line of an experiment's ranking: a configuration and its score."""
 
     setting: Setting
@@ -49,12 +49,12 @@ class SplitResult(msgspec.Struct, frozen=True):
 
     train: list[str]
     test: list[str]
-    chosen: Entry | None
+    chosen: RankingLine | None
     out_of_sample: Metrics
     """Empty if a row failed."""
 
 
-class Summary(msgspec.Struct, frozen=True, kw_only=True):
+class ExperimentSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The content of experiment_summary.json."""
 
     name: str
@@ -70,10 +70,10 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     paths: list[Metrics]
     median_path: MedianPath | None
     splits: list[SplitResult]
-    ranking: list[Entry]
+    ranking: list[RankingLine]
 
 
-def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> Summary:
+def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> ExperimentSummary:
     """Return the summary of a finished experiment."""
     plan, choice = runner.plan, choice_of(runner, found.ranking)
     significance = choice.significance() if choice else None
@@ -87,7 +87,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         splits.append(SplitResult(list(map(_dates, windows)), tests, _entry(best) if best else None, metrics))
     failures = Counter(sorted(outcome.failure for outcome in runner.outcomes.values() if outcome.failure))
     no_winner = f"No winner: every candidate failed, stopped early, never traded or has no {plan.matrix.rank_by}."
-    return Summary(
+    return ExperimentSummary(
         name=plan.name,
         conclusion=significance.sentence if significance else no_winner,
         out_of_sample=out_of_sample(paths, median),
@@ -111,15 +111,15 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
     )
 
 
-def _entry(one: Score) -> Entry:
-    return Entry(one.candidate.setting, one.metrics, one.spread, one.excluded, one.is_proved)
+def _entry(one: CombinedScore) -> RankingLine:
+    return RankingLine(one.candidate.setting, one.metrics, one.spread, one.excluded, one.is_proved)
 
 
 def _dates(window: Window) -> str:
     return " to ".join(day(each * NS_PER_DAY) for each in window.days)
 
 
-def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
+def choice_of(runner: Runner, ranking: Sequence[CombinedScore]) -> Choice | None:
     """Collect the daily returns of an experiment's configurations, for testing the winner against luck.
 
     One backtest of each is used, because an average over seeds would understate volatility.
@@ -143,7 +143,7 @@ def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
     return Choice(chosen, rows, np.array(days), np.column_stack([_on(days, run) for run in runs]), market, cash)
 
 
-def _on(days: Sequence[int], outcomes: Sequence[Outcome]) -> Floats:
+def _on(days: Sequence[int], outcomes: Sequence[SweepOutcome]) -> Floats:
     """Return the daily returns of runs on the given days. Two periods may share a day."""
     growth: dict[int, float] = {}
     for outcome in outcomes:
@@ -152,14 +152,14 @@ def _on(days: Sequence[int], outcomes: Sequence[Outcome]) -> Floats:
     return np.array([growth.get(at, 1.0) - 1 for at in days])
 
 
-def _measured(tests: Sequence[Sequence[Outcome]], periods_per_year: int) -> Metrics:
+def _measured(tests: Sequence[Sequence[SweepOutcome]], periods_per_year: int) -> Metrics:
     """Chain test windows. One that stopped counts with its loss; one that failed leaves the whole unknown."""
     if any(outcome.failure for test in tests for outcome in test):
         return {}
     return mean_of([chained(repeat, periods_per_year) for repeat in zip(*tests, strict=True)])
 
 
-def _caveats(runner: Runner, ranking: Sequence[Score]) -> Iterator[str]:
+def _caveats(runner: Runner, ranking: Sequence[CombinedScore]) -> Iterator[str]:
     if failed := sum(bool(outcome.failure) for outcome in runner.outcomes.values()):
         yield f"{failed:,} of {len(runner.outcomes):,} rows failed, and the choice was made without their candidates."
     runs = [(one.candidate, runner.as_written(one.candidate)) for one in ranking if one.metrics]
@@ -308,7 +308,7 @@ def _first_stop(runner: Runner, found: Findings, path: Sequence[Holdout]) -> tup
     return None
 
 
-def _has_stopped(test: Outcome, by_day: int) -> bool:
+def _has_stopped(test: SweepOutcome, by_day: int) -> bool:
     return test.stopped is not None and parse_iso(test.stopped.at) <= (by_day + 1) * NS_PER_DAY
 
 

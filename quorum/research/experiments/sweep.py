@@ -24,7 +24,7 @@ from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.ledger.position import OpenTrade
 from quorum.market.frame import Floats, Ints
 from quorum.replay.backtest import Backtest, Data, check_bars
-from quorum.replay.cassette.find_questions import Span, asked_outside, check_answered, record_span
+from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside, check_answered, record_span
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
@@ -37,7 +37,7 @@ from quorum.reports.measures.equity_marks import Marking, curve_of
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.pessimistic import pessimistic_return_pct
 from quorum.reports.measures.price_samples import PriceSampler
-from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch
+from quorum.reports.measures.sweep_outcomes import Setting, SettingsWatch, SweepOutcome
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
@@ -58,7 +58,7 @@ from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.rundir import Prices
 from quorum.storage.trial_log import trial_of
 from quorum.strategies.columns.answers import ColumnsError
-from quorum.strategies.host.errors import AnswerError, described, own_traceback
+from quorum.strategies.host.errors import StrategyAnswerError, described, own_traceback
 
 MAX_SETTINGS = 100_000
 MEASURING = ("mark_every_min", "periods_per_year")
@@ -153,7 +153,7 @@ def ask_models(
     if sources.cassette is None or not asking:
         return []
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
-    span = Span(sources.archive, sources.start_ns, sources.end_ns)
+    span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
     distinct = list({question_settings(book): book for book in asking}.values())
     run, usd = recorded_run(distinct[0], *span[:3]), NOTHING
     for book in distinct:
@@ -184,7 +184,7 @@ class SharedData:
         self._screen = Screen(self.data)
         self._screened_days: tuple[object, _Days] | None = None
 
-    def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> Outcome:
+    def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> SweepOutcome:
         """Backtest a book with the full engine, and return its results, labeled with the varied values in `setting`.
 
         Pass a `log` of your own to collect more from the run's events.
@@ -192,17 +192,17 @@ class SharedData:
         with gc_paused():  # what the run no longer needs is freed before a collection would visit it
             return self._outcome(book, setting, log or SweepLog())
 
-    def _outcome(self, book: Book, setting: Setting, log: SweepLog) -> Outcome:
+    def _outcome(self, book: Book, setting: Setting, log: SweepLog) -> SweepOutcome:
         try:
             self._check_bars(book.features.bar_s)
             run = Backtest(book, self.data, self.answers.for_run(book), sink=log)
             run.complete()
         except QuorumError as error:
-            return Outcome(setting=setting, failure=str(error))
+            return SweepOutcome(setting=setting, failure=str(error))
         except Exception as error:
             if not own_traceback(error):
                 raise
-            return Outcome(setting=setting, failure=" ".join([*getattr(error, "__notes__", ()), described(error)]))
+            return SweepOutcome(setting=setting, failure=" ".join([*getattr(error, "__notes__", ()), described(error)]))
 
         prices, trading_days = self._prices(book)
         watch = log.watch
@@ -230,13 +230,13 @@ class SharedData:
         )
 
     @gc_paused()
-    def screened(self, book: Book) -> Outcome:
+    def screened(self, book: Book) -> SweepOutcome:
         """Return the unproved outcome of a book that `check_allowed` accepts. Raises NeedsEngineError."""
         try:
             self._check_bars(book.features.bar_s)
             traded = self._screen.trade(book)
         except Exception as error:
-            if not (isinstance(error, QuorumError | AnswerError | ColumnsError) or own_traceback(error)):
+            if not (isinstance(error, QuorumError | StrategyAnswerError | ColumnsError) or own_traceback(error)):
                 raise
             raise NeedsEngineError("the run has failed") from error  # the engine says where and why
 
@@ -280,7 +280,7 @@ class _Days:
         self._held = buy_and_hold(times, prices, book)
         utc_days = (days.closes[days.first :] - 1) // NS_PER_DAY
         cash = days.cash_returns(times, book)
-        self._blank = Outcome(
+        self._blank = SweepOutcome(
             setting={},
             days=tuple(days.counted.tolist()),
             utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
@@ -288,7 +288,7 @@ class _Days:
             cash=tuple(cash.tolist()) if cash.any() else (),
         )
 
-    def outcome(self, book: Book, equity: Floats, fills: int, stopped_at: int | None) -> Outcome:
+    def outcome(self, book: Book, equity: Floats, fills: int, stopped_at: int | None) -> SweepOutcome:
         """Return an outcome with all that follows from an equity curve."""
         times = self._times
         end_equity = float(equity[-1])

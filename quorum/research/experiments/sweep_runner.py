@@ -13,20 +13,20 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
-from quorum.replay.cassette.find_questions import Span
+from quorum.replay.cassette.find_questions import ArchiveSpan
 from quorum.replay.process_pool import GradualPool, LocalPool, Pool
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
 from quorum.reports.luck.significance import Significance
-from quorum.reports.measures.sweep_outcomes import Outcome, Setting, ranked, sweep_caveats
+from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, ranked, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.sweep_page import write_sweep_page
 from quorum.reports.pages.tables import write_csv
 from quorum.research.experiments import worker
 from quorum.research.experiments.matrix_schema import Matrix
-from quorum.research.experiments.plan import BookFile, Plan, Row, Window
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.plan import BookFile, ExperimentPlan, PlannedRun, Window
+from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, progress
 from quorum.research.experiments.sweep import Build, archive_settings, ask_models, with_setting_named
 from quorum.schemas.book.book import Book
@@ -40,13 +40,13 @@ from quorum.strategies.host.loading import is_function
 TABLE = "sweep.csv"
 PAGE = "sweep.html"
 USUAL_WORKERS = 2
-OnScreened = Callable[[list[Outcome]], None]
+OnScreened = Callable[[list[SweepOutcome]], None]
 
 
 class Swept(NamedTuple):
     """The outcomes of a sweep in the order of its settings, and the significance on whether the best could be luck."""
 
-    outcomes: list[Outcome]
+    outcomes: list[SweepOutcome]
     significance: Significance
     is_interrupted: bool
     """If so, some settings have no outcome, or the best are not proved."""
@@ -58,7 +58,7 @@ class _Asked(NamedTuple):
     verdicts: Place | None
     cassette: Path | None
 
-    def ask(self, _book: Book, _span: Span, /) -> str:
+    def ask(self, _book: Book, _span: ArchiveSpan, /) -> str:
         return ""
 
 
@@ -84,8 +84,10 @@ class Sweeper:
         self._runner: Runner | None = None
         period = Window(sources.start_ns, sources.end_ns)
         files = {"": BookFile(data, build, sources.archive)}
-        self._plan = Plan("", Matrix(books=("",), timeout_s=None), files, settings, (period,), periods_per_year=0)
-        self._rows = [Row(candidate, period, seed=0, sample=0) for candidate in self._plan.candidates()]
+        self._plan = ExperimentPlan(
+            "", Matrix(books=("",), timeout_s=None), files, settings, (period,), periods_per_year=0
+        )
+        self._rows = [PlannedRun(candidate, period, seed=0, sample=0) for candidate in self._plan.candidates()]
 
         self.books: list[Book] = []
         for row, setting in zip(self._rows, settings, strict=True):
@@ -97,7 +99,9 @@ class Sweeper:
                 "a sweep cannot vary instrument ids or text keys, because all runs share the same market data"
             )
 
-    def run(self, pool: Pool, store: Store | None, advance: Advance, on_screened: OnScreened | None = None) -> None:
+    def run(
+        self, pool: Pool, store: ResultStore | None, advance: Advance, on_screened: OnScreened | None = None
+    ) -> None:
         """Screen or backtest every setting, and prove the best. Raises ArchiveError before the first backtest.
 
         `on_screened` receives the outcomes as soon as all are known, if some of them are then to be proved.
@@ -119,16 +123,16 @@ class Sweeper:
             worker.unload_data()
 
     @property
-    def outcomes(self) -> list[Outcome]:
+    def outcomes(self) -> list[SweepOutcome]:
         """The outcomes so far, in the order of the settings."""
         return [outcome for _, outcome in self._finished()]
 
-    def _finished(self) -> list[tuple[Book, Outcome]]:
+    def _finished(self) -> list[tuple[Book, SweepOutcome]]:
         found = self._runner.outcomes if self._runner else {}
         rows = zip(self._rows, self.books, self._plan.settings, strict=True)
         return [(book, replace(found[row], setting=setting)) for row, book, setting in rows if row in found]
 
-    def _best_rows(self, runner: Runner) -> list[Row]:
+    def _best_rows(self, runner: Runner) -> list[PlannedRun]:
         done = [row for row in self._rows if not runner.outcomes[row].failure]
         return sorted(done, key=lambda row: runner.outcomes[row].rank)[:PROVED_BEST]
 
@@ -178,7 +182,7 @@ class Sweeper:
         return any(map(is_function, self.books[0].code))
 
     @contextmanager
-    def _store_in(self, folder: Path) -> Iterator[Store | None]:
+    def _store_in(self, folder: Path) -> Iterator[ResultStore | None]:
         """Keep finished backtests until the sweep is complete, so that it can resume if it is cut short.
 
         A later sweep computes everything anew, because a strategy may import files that have changed since.
@@ -187,7 +191,7 @@ class Sweeper:
             yield None
             return
         is_new = not folder.exists()
-        store = Store(folder / UNFINISHED)
+        store = ResultStore(folder / UNFINISHED)
         is_needed = True
         try:
             yield store
@@ -210,11 +214,11 @@ class Sweeper:
         )
 
 
-def _swept_row(outcome: Outcome) -> SweptRow:
+def _swept_row(outcome: SweepOutcome) -> SweptRow:
     return SweptRow([], outcome.fills, outcome.end_equity, outcome.failure, outcome.is_proved)
 
 
-def _study_row(outcome: Outcome) -> StudyRow:
+def _study_row(outcome: SweepOutcome) -> StudyRow:
     setting = dict(outcome.setting)
     if outcome.failure:
         return StudyRow({**setting}, {}, outcome.failure)

@@ -14,7 +14,7 @@ import numpy as np
 
 from quorum.market.calendar import calendars
 from quorum.market.frame import QUOTE, Floats, Frame, Ints
-from quorum.reports.measures.sweep_outcomes import VoteDay, Votes
+from quorum.reports.measures.sweep_outcomes import VoteDay, VoteWatch
 from quorum.research.experiments.sweep import SweepLog
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
@@ -83,10 +83,10 @@ class VoteLog(SweepLog):
         factor = prod(each.factor for each in self._actions[then.instrument] if each.observed_at > times[row])
         return then.close / (float(prices[row]) * factor) - 1
 
-    def votes(self) -> Votes:
+    def votes(self) -> VoteWatch:
         """Return the run's votes with their daily scores, the models' cost, and the share of failed answers."""
         dates = tuple(sorted(self._days))
-        return Votes(
+        return VoteWatch(
             failed_share=self._failures / max(self._answers, 1),
             cost_usd=self._cost_usd,
             days=tuple(VoteDay(*self._days[day].tolist()) for day in dates),

@@ -22,7 +22,7 @@ from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.replay.process_pool import Result
 from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments.sweep import SharedData, archive_settings
 from quorum.research.experiments.vote_scores import VoteLog
 from quorum.research.screening.allow_list import NeedsEngineError
@@ -38,7 +38,7 @@ _PACKAGES = (
 _PACKAGES += ["research/experiments", "research/screening"]
 
 
-class Job(NamedTuple):
+class BacktestJob(NamedTuple):
     """One backtest for a worker process: the book, its inputs, and digests to verify that its code and data are the
     same.
     """
@@ -65,13 +65,13 @@ _loaded: dict[tuple[object, ...], SharedData] = {}
 """The data of this process's last job. Jobs come sorted by their data."""
 
 
-def backtest(job: Job) -> Outcome:
+def backtest(job: BacktestJob) -> SweepOutcome:
     """Run one backtest in the full engine, and return its result. An error is returned as the result's `failure`.
 
     The whole process exits if the backtest takes longer than `job.timeout_s`.
     """
 
-    def replay(shared: SharedData) -> Outcome:
+    def replay(shared: SharedData) -> SweepOutcome:
         log = VoteLog(job.book, shared.frames) if job.scores_votes else None
         outcome = shared.outcome(job.book, {}, log)
         return replace(outcome, votes=log.votes()) if log else outcome
@@ -79,10 +79,10 @@ def backtest(job: Job) -> Outcome:
     return _guarded(job, replay)
 
 
-def screen(job: Job) -> Outcome | str:
+def screen(job: BacktestJob) -> SweepOutcome | str:
     """Do what `backtest` does without the full engine, or return why the book needs it."""
 
-    def screened(shared: SharedData) -> Outcome | str:
+    def screened(shared: SharedData) -> SweepOutcome | str:
         try:
             return shared.screened(job.book)
         except NeedsEngineError as error:
@@ -91,7 +91,7 @@ def screen(job: Job) -> Outcome | str:
     return _guarded(job, screened)
 
 
-def _guarded(job: Job, work: Callable[[SharedData], Result]) -> Result | Outcome:
+def _guarded(job: BacktestJob, work: Callable[[SharedData], Result]) -> Result | SweepOutcome:
     if job.timeout_s:
         faulthandler.dump_traceback_later(job.timeout_s, exit=True, file=STDERR)  # works inside compiled code, too
     try:
@@ -107,12 +107,12 @@ def _guarded(job: Job, work: Callable[[SharedData], Result]) -> Result | Outcome
             faulthandler.cancel_dump_traceback_later()
 
 
-def failure(why: str) -> Outcome:
+def failure(why: str) -> SweepOutcome:
     """Return the result that stands for a failed backtest in an experiment."""
-    return Outcome(setting={}, failure=why)
+    return SweepOutcome(setting={}, failure=why)
 
 
-def load_data(job: Job) -> SharedData:
+def load_data(job: BacktestJob) -> SharedData:
     """Return a job's data, which this process keeps until a job needs other data. Raises QuorumError."""
     sources = job.sources
     book = job.book

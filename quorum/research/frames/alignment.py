@@ -22,7 +22,7 @@ NOISE = 1e-12
 """A smaller weight is what arithmetic or an optimizer has left of 0."""
 
 
-class Timeline:
+class BarTimes:
     """The sorted, distinct timestamps of a user's bars, with which signals are aligned. A step is an index into them.
 
     All methods raise BookError.

@@ -20,9 +20,9 @@ from quorum.archive.importers.symbols import SYMBOL
 from quorum.archive.layout import encoded_rows, source_digest
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.research.books import BookLike
-from quorum.research.frames.alignment import Timeline
+from quorum.research.frames.alignment import BarTimes
 from quorum.research.frames.bars import folder_for, imported, new_archive
-from quorum.research.frames.cells import UNTRADED, Cells, Reader
+from quorum.research.frames.cells import UNTRADED, CellReader, Cells
 from quorum.research.frames.tables import bar_table, column_labels, fields_of, is_pandas
 from quorum.research.table import Naming
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
@@ -31,7 +31,7 @@ from quorum.schemas.errors import BookError
 from quorum.strategies.columns.definition import MISSING, PRICES, ColumnsDefinition
 
 
-class Frames:
+class FrameArchive:
     """Collects the data frames passed to `quorum.backtest`, and saves them as an archive.
 
     All methods raise QuorumError.
@@ -152,16 +152,16 @@ class Frames:
         return self._build(self.book, self._bars.folder)
 
     @cached_property
-    def _timeline(self) -> Timeline:
-        return Timeline(self._bars, self._built)
+    def _timeline(self) -> BarTimes:
+        return BarTimes(self._bars, self._built)
 
     @cached_property
-    def _reader(self) -> Reader:
+    def _reader(self) -> CellReader:
         rows, own, *_ = self._bars.seen_by(self._built)
         places = np.full(len(self._table), EVERY_INSTRUMENT)
         if "symbol" in fields_of(self._table):
             places[:], places[rows] = UNTRADED, own
-        return Reader(self._given, self._table, self._parts, self._bars.labels, places, self._timeline.names)
+        return CellReader(self._given, self._table, self._parts, self._bars.labels, places, self._timeline.names)
 
 
 def _rows(name: str, rows: Published, keys: pa.Array) -> pa.Table:

@@ -23,7 +23,7 @@ from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files, read_batches
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.instruments import catalog
 from quorum.archive.layout import encoded_rows
 from quorum.archive.reader.archive import open_archive
@@ -89,7 +89,7 @@ class ImportedBars:
         zoned = [x.with_type(pa.timestamp(x.type.unit, "UTC")) if x.name in naive else x for x in table.schema]
         sundays = [x.name for x in zoned if pa.types.is_timestamp(x.type) and _are_sundays(Labels.of(table[x.name]))]
         schema = pa.schema(x.with_type(pa.date32()) if x.name in sundays else x for x in zoned)
-        settings = Settings(
+        settings = ImportSettings(
             kind="bars", instrument=instrument, time_is="close" if sundays else "auto", is_own_file=False
         )
         with new_archive() as root:

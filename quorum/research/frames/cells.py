@@ -64,7 +64,7 @@ def _bare(symbol: str) -> str:
     return re.sub(r"[\s/@_.-]", "", symbol)
 
 
-class Reader(NamedTuple):
+class CellReader(NamedTuple):
     """Reads a user's signal, weights or series against the bars. A column without timestamps gets those of the bars."""
 
     bars: Any

@@ -23,7 +23,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import StrategyFailed
 
 
-class Traded(msgspec.Struct):
+class CombinedFills(msgspec.Struct):
     """The combined fills of one order, or an instrument's payments of one kind, such as funding."""
 
     order: str
@@ -48,17 +48,17 @@ class Changed(msgspec.Struct, frozen=True):
     instrument: str
     what: str
     amount: Decimal
-    before: Traded | None = None
-    after: Traded | None = None
+    before: CombinedFills | None = None
+    after: CombinedFills | None = None
 
 
-class Account:
+class ReplayAccount:
     """The orders, payments and profit of one replay, in a comparison of live trading with its backtest."""
 
     def __init__(self) -> None:
         """Start empty."""
         self.orders: dict[str, OrderRequested] = {}
-        self.traded: dict[str, Traded] = {}
+        self.traded: dict[str, CombinedFills] = {}
         self.positions: dict[str, PositionChanged] = {}
         self.refused: set[str] = set()
         """Ids of the commands that had no effect."""
@@ -88,7 +88,7 @@ class Account:
         `emitted` are the events that the desk produced from `entry`. Other inputs are ignored.
         """
         for action in (each for each in emitted if isinstance(each, CorporateActionApplied) and each.held):
-            traded = Traded("", entry.occurred_at, entry.key, action.action)
+            traded = CombinedFills("", entry.occurred_at, entry.key, action.action)
             traded = self.traded.setdefault(f"{entry.key} {action.action}", traded)
             traded.quantity += action.quantity - action.held
             traded.cost -= action.cash
@@ -98,7 +98,7 @@ class Account:
         if isinstance(entry, FundingPaid):
             traded.cost += entry.amount
             return
-        quantity, multiplier = entry.quantity, desk.holdings[entry.key].instrument.multiplier
+        quantity, multiplier = entry.quantity, desk.instruments[entry.key].spec.multiplier
         if isinstance(entry, OrderFilled):
             quantity = quantity if entry.side == "buy" else -quantity
             traded.cost += entry.fee
@@ -106,15 +106,15 @@ class Account:
         traded.notional += quantity * entry.price * multiplier
         traded.price = float(traded.notional / traded.quantity / multiplier) if traded.quantity else None
 
-    def _traded(self, entry: Booking) -> Traded:
+    def _traded(self, entry: Booking) -> CombinedFills:
         if not isinstance(entry, OrderFilled):
             what = entry.reason or "funding" if isinstance(entry, FundingPaid) else f"{entry.reason} in coins"
         elif order := self.orders.get(entry.order):
-            traded = Traded(order.id, entry.occurred_at, entry.key, f"{order.side} {order.purpose}")
+            traded = CombinedFills(order.id, entry.occurred_at, entry.key, f"{order.side} {order.purpose}")
             return self.traded.setdefault(order.id, traded)
         else:
             what = f"{entry.side} {forced_by(entry.order) or 'outside the book'}"
-        return self.traded.setdefault(f"{entry.key} {what}", Traded("", entry.occurred_at, entry.key, what))
+        return self.traded.setdefault(f"{entry.key} {what}", CombinedFills("", entry.occurred_at, entry.key, what))
 
     def mark(self, desk: Desk) -> None:
         """Record a desk's last prices and its profit."""
@@ -131,7 +131,9 @@ class Account:
         return position.quantity * (self.units[instrument] - unit) if position else ZERO
 
 
-def changes(before: Account, after: Account, units: Mapping[str, Decimal], within_ns: int, end: int) -> list[Changed]:
+def changes(
+    before: ReplayAccount, after: ReplayAccount, units: Mapping[str, Decimal], within_ns: int, end: int
+) -> list[Changed]:
     """Return the orders and payments that contribute differently to the profit of two replays, in order of time.
 
     An order contributes its cash flow plus the quantity that it traded, valued at `units`, the final value of one unit
@@ -139,7 +141,7 @@ def changes(before: Account, after: Account, units: Mapping[str, Decimal], withi
     in the last price of an open position is listed too, at the time `end`.
     """
 
-    def worth(traded: Traded | None) -> Decimal:
+    def worth(traded: CombinedFills | None) -> Decimal:
         return traded.quantity * units[traded.instrument] - traded.notional - traded.cost if traded else ZERO
 
     found = [
@@ -153,7 +155,9 @@ def changes(before: Account, after: Account, units: Mapping[str, Decimal], withi
     return sorted((each for each in found if each.amount), key=lambda each: each.at)
 
 
-def _pairs(before: Account, after: Account, within_ns: int) -> Iterator[tuple[Traded | None, Traded | None]]:
+def _pairs(
+    before: ReplayAccount, after: ReplayAccount, within_ns: int
+) -> Iterator[tuple[CombinedFills | None, CombinedFills | None]]:
     left = dict(before.traded)
     others = Counterparts((order for order in before.orders.values() if order.id in left), *ORDER_KIND)
     for name, traded in sorted(after.traded.items(), key=lambda item: item[0] not in left):  # equal ids first

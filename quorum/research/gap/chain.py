@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
 from quorum.ledger.money import CONTEXT, ZERO, plain
-from quorum.research.gap.account import Account, Changed, changes
-from quorum.research.gap.host import Host
+from quorum.research.gap.account import Changed, ReplayAccount, changes
+from quorum.research.gap.host import GapHost
 from quorum.research.gap.incidents import Incident, incidents
-from quorum.research.gap.inputs import Inputs, Voters
-from quorum.research.gap.session import PARTS, Compared, Session, Step
+from quorum.research.gap.inputs import GapInputs, Voters
+from quorum.research.gap.session import PARTS, ComparedData, GapStep, LiveSession
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import DivergedError
@@ -29,7 +29,7 @@ from quorum.schemas.events.execution import OrderRejected
 from quorum.strategies.runtime import live
 
 
-class Link(msgspec.Struct, frozen=True):
+class GapLink(msgspec.Struct, frozen=True):
     """One step from a backtest towards its live session, with the change in profit that it causes."""
 
     name: str
@@ -43,11 +43,11 @@ class Link(msgspec.Struct, frozen=True):
     """Number of orders with a fill, before and after this step."""
 
 
-class Part(msgspec.Struct, frozen=True):
+class GapCause(msgspec.Struct, frozen=True):
     """One cause of the difference in profit between live trading and its backtest. It is negative if live did worse."""
 
     amount: Decimal
-    steps: list[Link]
+    steps: list[GapLink]
 
 
 class Gap(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,8 +64,8 @@ class Gap(msgspec.Struct, frozen=True, kw_only=True):
     backtest: Decimal
     live: Decimal
     gap: Decimal
-    parts: dict[str, Part]
-    market_events: Compared | None
+    parts: dict[str, GapCause]
+    market_events: ComparedData | None
     """Null without a reference archive; the data part is then not measured."""
     incidents: list[Incident]
     caveats: list[str]
@@ -80,23 +80,26 @@ def split_gap(
     """Break down the difference in profit between a live session and its backtest by cause, such as fees or delays.
 
     `run` is the folder of the exported session. The backtest reads `archive`, or else the session's own market data.
-    `advance(1)` is called after each `Step`. The book's Python files run only if they are trusted or among `code`.
+    `advance(1)` is called after each `GapStep`. The book's Python files run only if they are trusted or among `code`.
     Raises QuorumError.
     """
-    session = Session(run)
-    inputs, voters, load = Inputs(session, archive), Voters(session), live(code)
-    idle, accounts = _idle_steps(session, inputs), dict[Step, Account]()
+    session = LiveSession(run)
+    inputs, voters, load = GapInputs(session, archive), Voters(session), live(code)
+    idle, accounts = _idle_steps(session, inputs), dict[GapStep, ReplayAccount]()
     with localcontext(CONTEXT):
-        for step in (Step.REPORTS, *list(Step)[:-1]):  # first the one that can fail, and that finds the clock's delays
-            host = None if step in idle else Host(session, inputs, voters, load, step)
-            accounts[step] = host.account() if host else accounts[Step(step - 1)]
-            if step is Step.REPORTS and not _repeats(session, accounts[step]):
+        for step in (
+            GapStep.REPORTS,
+            *list(GapStep)[:-1],
+        ):  # first the one that can fail, and that finds the clock's delays
+            host = None if step in idle else GapHost(session, inputs, voters, load, step)
+            accounts[step] = host.account() if host else accounts[GapStep(step - 1)]
+            if step is GapStep.REPORTS and not _repeats(session, accounts[step]):
                 raise DivergedError(
                     f"{run}: this version of Quorum does not repeat the session's orders and accounts; `quorum audit`"
                     " shows the first difference, or the release to use"
                 )
             advance(1)
-        backtest, ended = accounts[Step.BACKTEST].profit, accounts[Step.REPORTS].profit
+        backtest, ended = accounts[GapStep.BACKTEST].profit, accounts[GapStep.REPORTS].profit
         return Gap(
             book=session.book.name,
             currency=session.book.currency,
@@ -108,44 +111,44 @@ def split_gap(
             gap=plain(ended - backtest),
             parts={name: _part(steps, session, accounts) for name, steps in PARTS.items()},
             market_events=inputs.compared,
-            incidents=incidents(session, inputs.market(Step.BACKTEST).frame if archive else None),
+            incidents=incidents(session, inputs.market(GapStep.BACKTEST).frame if archive else None),
             caveats=[*_of_inputs(session, inputs.compared, voters), *_of_accounts(accounts)],
         )
 
 
-def _idle_steps(session: Session, inputs: Inputs) -> set[Step]:
+def _idle_steps(session: LiveSession, inputs: GapInputs) -> set[GapStep]:
     """Return the steps for which the session has nothing to change. They need no replay."""
     asks = any(book.analysts.models for book in session.books.values())
     needed = {
-        Step.DATA: inputs.compared is not None,
-        Step.COMMANDS: Step.COMMANDS in map(inputs.first_step, session.entries),
-        Step.VERDICTS: asks,
-        Step.VERDICT_DELAYS: asks or any(book.strategy.is_hosted for book in session.books.values()),
-        Step.FUNDING: session.has_real_funding,
-        Step.REJECTIONS: bool(session.journaled(OrderRejected)),
+        GapStep.DATA: inputs.compared is not None,
+        GapStep.COMMANDS: GapStep.COMMANDS in map(inputs.first_step, session.entries),
+        GapStep.VERDICTS: asks,
+        GapStep.VERDICT_DELAYS: asks or any(book.strategy.is_hosted for book in session.books.values()),
+        GapStep.FUNDING: session.has_real_funding,
+        GapStep.REJECTIONS: bool(session.journaled(OrderRejected)),
     }
     return {step for step, is_needed in needed.items() if not is_needed}
 
 
-def _repeats(session: Session, account: Account) -> bool:
+def _repeats(session: LiveSession, account: ReplayAccount) -> bool:
     positions = {each.instrument: each for each in session.derived(PositionChanged)}
     logged: list[Event] = [*session.orders, *positions.values()]
     replayed: list[Event] = [*account.orders.values(), *account.positions.values()]
     return [replace(each, seq=0) for each in logged] == [replace(each, seq=0) for each in replayed]
 
 
-def _part(steps: Mapping[Step, str], session: Session, accounts: Mapping[Step, Account]) -> Part:
-    units = {name: unit for step in Step for name, unit in accounts[step].units.items()}
+def _part(steps: Mapping[GapStep, str], session: LiveSession, accounts: Mapping[GapStep, ReplayAccount]) -> GapCause:
+    units = {name: unit for step in GapStep for name, unit in accounts[step].units.items()}
     links = []
     for step, label in steps.items():
-        before, after = accounts[Step(step - 1)], accounts[step]
+        before, after = accounts[GapStep(step - 1)], accounts[step]
         orders = changes(before, after, units, session.book.features.bar_s * NS_PER_S, session.end)
         amount, filled = plain(after.profit - before.profit), (before.filled(), after.filled())
-        links.append(Link(step.name.lower(), label, amount, after.profit, orders, filled))
-    return Part(plain(sum((link.amount for link in links), ZERO)), links)
+        links.append(GapLink(step.name.lower(), label, amount, after.profit, orders, filled))
+    return GapCause(plain(sum((link.amount for link in links), ZERO)), links)
 
 
-def _of_inputs(session: Session, compared: Compared | None, voters: Voters) -> Iterator[str]:
+def _of_inputs(session: LiveSession, compared: ComparedData | None, voters: Voters) -> Iterator[str]:
     if compared is None:
         yield "Missing and late data are not measured: the backtest read the session's own data. Add --archive."
     elif compared.only_live:
@@ -167,20 +170,20 @@ def _of_inputs(session: Session, compared: Compared | None, voters: Voters) -> I
         yield "Every replay uses the targets that another program sent live. They cannot react to other data or fills."
 
 
-def _of_accounts(accounts: Mapping[Step, Account]) -> Iterator[str]:
-    ended = accounts[Step.REPORTS]
-    if failed := [step.name.lower() for step in Step if accounts[step].has_rule_failed]:
+def _of_accounts(accounts: Mapping[GapStep, ReplayAccount]) -> Iterator[str]:
+    ended = accounts[GapStep.REPORTS]
+    if failed := [step.name.lower() for step in GapStep if accounts[step].has_rule_failed]:
         yield f"The book's rule failed, and gave no more signals, in these replays: {', '.join(failed)}."
     if refused := {command for account in accounts.values() for command in account.refused} - ended.refused:
         yield (
             f"Some replays refused {len(refused):,} of the commands that the session followed, because their state"
             " differed. The effect shows in the step from which they are followed, not under decisions."
         )
-    if ended.profit != accounts[Step.REJECTIONS].profit:
+    if ended.profit != accounts[GapStep.REJECTIONS].profit:
         yield (
             "The last step of fills is not split further: partial and missed fills, stops that triggered at other"
             " times, liquidations, outside trades, and delays that the reports do not show."
         )
-    ends = accounts[Step.BACKTEST], ended
+    ends = accounts[GapStep.BACKTEST], ended
     if held := sorted({name for account in ends for name, each in account.positions.items() if each.quantity}):
         yield f"Open positions count at the last price, without the cost of closing them: {', '.join(held)}."

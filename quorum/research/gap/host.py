@@ -20,11 +20,11 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import begin
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, OUTPUTS, TARGETS_RANK
-from quorum.research.gap.account import Account
-from quorum.research.gap.inputs import Inputs, Voters
-from quorum.research.gap.session import FRAME_ROWS, Session, Step, Timed
+from quorum.research.gap.account import ReplayAccount
+from quorum.research.gap.inputs import GapInputs, Voters
+from quorum.research.gap.session import FRAME_ROWS, GapStep, LiveSession, Timed
 from quorum.research.gap.strategy import SessionStrategy
-from quorum.research.gap.venue import Reports, Venue
+from quorum.research.gap.venue import AdoptingExchange, Reports
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookChangeRequested, BookRetirementRequested, TradeConfirmed, TradeDeclined
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
@@ -40,33 +40,33 @@ LAST_RANK = NEVER
 """A replay's own clock event comes after all of the session's entries of that time."""
 
 
-class Host(Backtest):
+class GapHost(Backtest):
     """Runs one of the replays that lead from a backtest to its live session, each using more of the live inputs.
 
     The last one simulates nothing, and uses only live inputs.
     """
 
-    exchange: Venue
+    exchange: AdoptingExchange
     strategy: SessionStrategy
 
-    def __init__(self, session: Session, inputs: Inputs, voters: Voters, load: Load, step: Step) -> None:
+    def __init__(self, session: LiveSession, inputs: GapInputs, voters: Voters, load: Load, step: GapStep) -> None:
         """Connect the parts without running anything."""
         self._session, self._voters, self._step, self._reports = session, voters, step, Reports(session)
-        venue = Venue(session.book, self._reports, step)
+        venue = AdoptingExchange(session.book, self._reports, step)
         super().__init__(session.book, Data(()), venue=venue, host=lambda desk: SessionStrategy(desk, load))
         self._running = RunningBook(session.book.name)
-        self._market, self._delays, self._account = inputs.market(step), inputs.delays, Account()
+        self._market, self._delays, self._account = inputs.market(step), inputs.delays, ReplayAccount()
         self._confirmations: dict[tuple[str, str, str], str] = {}
         self._schedule(inputs.events(step))
 
-    def account(self) -> Account:
+    def account(self) -> ReplayAccount:
         """Run the replay through the whole session, with any changes of settings, and return its orders and profit."""
         if self._session.first_seq:
             self._apply_pending()
         else:
             self._running.desk = self.desk
             self._continue_with(self.desk)
-        if self._step < Step.INPUT_DELAYS:
+        if self._step < GapStep.INPUT_DELAYS:
             self._tick(self._session.start)
         changes = [x[:2] for x in self._pending if isinstance(x[3], BookChangeRequested | BookRetirementRequested)]
         lo = 0
@@ -82,14 +82,14 @@ class Host(Backtest):
 
     @property
     def _sees_opens(self) -> bool:
-        return super()._sees_opens or self._step < Step.INPUT_DELAYS
+        return super()._sees_opens or self._step < GapStep.INPUT_DELAYS
 
     def _run_market(self, lo: int, hi: int) -> None:
         """Replay rows [lo, hi), in frames within which no other event has its rank."""
-        frame, ranks = self._market.select(np.arange(lo, hi), self.desk.instruments)
+        frame, ranks = self._market.select(np.arange(lo, hi), self.desk.instrument_ids)
         for first, end in pairwise([*np.flatnonzero(np.diff(ranks, prepend=-2) > 1).tolist(), len(frame)]):
             self._market_rank = ranks.item(first)
-            if self._step is Step.REPORTS:  # a target names what it saw by the session's numbers
+            if self._step is GapStep.REPORTS:  # a target names what it saw by the session's numbers
                 self._answer(self.now)
                 self._run_until(frame.observed_at.item(first), self._market_rank)
                 self.desk.seq = self._market_rank - CLOCK_RANK - 1
@@ -113,28 +113,28 @@ class Host(Backtest):
 
     def _next_tick(self) -> int:
         """Return when the desk gets the clock event that it needs, unless one of the session's comes first."""
-        if self._step is Step.REPORTS:
+        if self._step is GapStep.REPORTS:
             self._delays.note_due(self.desk.due, self.desk.seq)
             return NEVER
-        return self._delays.tick_at(self.desk.due) if self._step >= Step.INPUT_DELAYS else self.desk.due
+        return self._delays.tick_at(self.desk.due) if self._step >= GapStep.INPUT_DELAYS else self.desk.due
 
     def _answer(self, now: int) -> None:
         closed, self._closed = self._closed, []
-        if self._step is Step.REPORTS:
+        if self._step is GapStep.REPORTS:
             self._delays.bars.append((now, self.desk.awaited.bar_seq))
         self.strategy.answer(closed, now, self._send_answer)
         self._due = 0
 
     def _send_answer(self, answer: Event) -> None:
-        if self._step >= Step.VERDICT_DELAYS and self.desk.awaits_answers:
+        if self._step >= GapStep.VERDICT_DELAYS and self.desk.awaits_answers:
             self._schedule(self._delays.answered(answer))
         else:
             self._apply(answer)
 
     def _apply(self, event: Event) -> None:
-        if isinstance(event, CorporateActionTaken) and self._step < Step.ORDER_DELAYS:
+        if isinstance(event, CorporateActionTaken) and self._step < GapStep.ORDER_DELAYS:
             self._deliver_fills(event)
-        if self._step is Step.REPORTS:
+        if self._step is GapStep.REPORTS:
             self._journal(event)
         elif isinstance(event, TargetsStated) and event.saw and not self.desk.book.strategy.is_hosted:
             super()._apply(replace(event, saw=self.seq))
@@ -144,7 +144,7 @@ class Host(Backtest):
     def _journal(self, entry: Event) -> None:
         # A real venue may have reported a fill before the row arrived that fills it here.
         entry = replace(entry, observed_at=max(entry.observed_at, self.now, self.exchange.matched_at))
-        if isinstance(entry, TradeConfirmed | TradeDeclined) and self._step < Step.REPORTS:
+        if isinstance(entry, TradeConfirmed | TradeDeclined) and self._step < GapStep.REPORTS:
             events = self._confirm(entry)
         else:
             events = self._running.process(entry)
@@ -152,26 +152,26 @@ class Host(Backtest):
         if (desk := self._running.desk) and desk is not self.desk:
             self._continue_with(desk)
         self._account.note([entry, *events])
-        if self._step < Step.REPORTS:
+        if self._step < GapStep.REPORTS:
             self._route(events)
             self._schedule((x.observed_at, TARGETS_RANK, x) for x in self.strategy.follow(entry, events))
 
     def _continue_with(self, desk: Desk) -> None:
         """Let the venue and the strategy follow new settings."""
         self._account.mark(self.desk)
-        self.desk, before, self.exchange = desk, self.exchange, Venue(desk.book, self._reports, self._step)
+        self.desk, before, self.exchange = desk, self.exchange, AdoptingExchange(desk.book, self._reports, self._step)
         self.exchange.restore(before.snapshot())
         self._push(())
-        if self._step < Step.REPORTS:
+        if self._step < GapStep.REPORTS:
             self.strategy.continue_with(desk)
 
     def _fund(self, entry: FundingSettled | FundingPaid) -> Event:
         """Simulate the payment for a rate, or scale the real venue's payment. Return the entry to journal."""
-        is_real = self._session.has_real_funding and self._step >= Step.FUNDING
+        is_real = self._session.has_real_funding and self._step >= GapStep.FUNDING
         if isinstance(entry, FundingSettled):
             self._push([] if is_real else self.exchange.on_funding(entry))
-        elif is_real and not entry.reason and (holding := self.desk.holdings.get(entry.key)):
-            entry = self.exchange.charge(entry, holding.position.quantity)
+        elif is_real and not entry.reason and (instrument := self.desk.instruments.get(entry.key)):
+            entry = self.exchange.charge(entry, instrument.position.quantity)
             self._push(())
         return entry
 
@@ -201,7 +201,7 @@ class Host(Backtest):
 
     def _push(self, answers: Iterable[Event]) -> None:
         """Add reports of the venue to the pending events."""
-        if self._step >= Step.ORDER_DELAYS:
+        if self._step >= GapStep.ORDER_DELAYS:
             self._schedule(map(self._reports.timed, answers))
             answers = ()
         super()._push(answers)

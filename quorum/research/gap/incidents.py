@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.goals.missed import MISSED
 from quorum.market.frame import BAR, Frame
-from quorum.research.gap.session import Session
+from quorum.research.gap.session import LiveSession
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.execution import DECLINED, NO_POWER, OrderCanceled, OrderRejected
@@ -34,7 +34,7 @@ class Incident(msgspec.Struct, frozen=True):
     detail: str = ""
 
 
-def incidents(session: Session, reference: Frame | None) -> list[Incident]:
+def incidents(session: LiveSession, reference: Frame | None) -> list[Incident]:
     """List a live session's disturbances by time. Missing or revised candles are found only with `reference` data."""
     downtimes = [Incident("downtime", each.observed_at, each.until) for each in session.journaled(BacklogFound)]
     found = [*downtimes, *_of_orders(session)]
@@ -52,7 +52,7 @@ def _bars(frame: Frame, name: str) -> dict[int, int]:
     return dict(zip(frame.number[rows].tolist(), rows.tolist(), strict=True))
 
 
-def _late(session: Session, name: str, bars: dict[int, int], downtimes: Sequence[Incident]) -> list[Incident]:
+def _late(session: LiveSession, name: str, bars: dict[int, int], downtimes: Sequence[Incident]) -> list[Incident]:
     """Return the spans in which the running book has waited for candles."""
     frame, spans = session.market.frame, list[Incident]()
     for row in bars.values():
@@ -84,7 +84,7 @@ def _against(name: str, live: Frame, bars: dict[int, int], reference: Frame) -> 
             yield Incident("revised candle", at, at, name, ", ".join(changed))
 
 
-def _of_orders(session: Session) -> Iterator[Incident]:
+def _of_orders(session: LiveSession) -> Iterator[Incident]:
     for entry in session.entries:
         if isinstance(entry, OrderRejected) or (
             isinstance(entry, OrderCanceled) and entry.reason.startswith((NO_POWER, DECLINED))

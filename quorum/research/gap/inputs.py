@@ -22,11 +22,11 @@ from quorum.replay.cassette.gateway import answered, as_answer_to, failed
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.engine import RANK_OF
 from quorum.research.gap.session import (
-    Compared,
+    ComparedData,
     Counterparts,
-    Market,
-    Session,
-    Step,
+    GapStep,
+    LiveSession,
+    SessionData,
     Timed,
     live_rank,
     on_time,
@@ -54,25 +54,25 @@ from quorum.schemas.events.verdicts import (
 Published = TweetPosted | NewsPublished | FundingSettled | CorporateActionTaken | SeriesPublished
 
 
-def _before(session: Session, reference: Frame) -> Frame:
+def _before(session: LiveSession, reference: Frame) -> Frame:
     """Return the bars that had ended before the session began. A feed sends the last one, and the book trades on it."""
     live = session.market.frame
     is_first = (live.occurred_at < session.start) & (live.observed_at <= reference.observed_at[0])
     return session.market.select(np.flatnonzero(is_first & (live.kind == BAR)), live.instruments).frame
 
 
-class Inputs:
+class GapInputs:
     """The inputs for comparing a live session with its backtest.
 
     Without an archive, the backtest uses the session's data.
     """
 
-    def __init__(self, session: Session, archive: Place | None) -> None:
+    def __init__(self, session: LiveSession, archive: Place | None) -> None:
         """Read the session's period from the archive. Raises ArchiveError if it has no market data for it."""
         self._session, self.delays = session, Delays(session)
         self._reference = self._on_time = ranked(session.market.frame)
         self._published: list[Event] = [each for each in session.entries if isinstance(each, Published)]
-        self.compared: Compared | None = None
+        self.compared: ComparedData | None = None
         if archive is not None:
             book = replace(session.book, instruments=tuple(session.instruments.values()))
             source = open_archive(archive, book, session.start, session.end + 1)
@@ -88,37 +88,37 @@ class Inputs:
         self._times = {(type(each), each.id): each.observed_at for each in self._published}
         self._changed_at_seq = [*session.books, NEVER][1]
 
-    def market(self, step: Step) -> Market:
+    def market(self, step: GapStep) -> SessionData:
         """Return one replay's market data: historical in early steps, then live without delays, then fully live."""
-        if step >= Step.INPUT_DELAYS:
+        if step >= GapStep.INPUT_DELAYS:
             return self._session.market
-        return self._on_time if step >= Step.DATA else self._reference
+        return self._on_time if step >= GapStep.DATA else self._reference
 
-    def events(self, step: Step) -> Iterator[Timed]:
+    def events(self, step: GapStep) -> Iterator[Timed]:
         """Yield one replay's inputs other than market data, model answers and order reports."""
-        if step < Step.DATA:
+        if step < GapStep.DATA:
             yield from ((each.observed_at, RANK_OF[type(each)], each) for each in self._published)
         for entry in self._session.entries:
             if step < self.first_step(entry):
                 continue
-            if step < Step.INPUT_DELAYS:
+            if step < GapStep.INPUT_DELAYS:
                 yield self._times.get((type(entry), entry.id), entry.observed_at), RANK_OF[type(entry)], entry
             else:
                 yield entry.observed_at, live_rank(entry), entry
 
-    def first_step(self, entry: Event) -> Step:
+    def first_step(self, entry: Event) -> GapStep:
         """Return the first of the replays from backtest to live session that uses this live input."""
         if isinstance(entry, ClockTicked | BacklogFound):
-            return Step.INPUT_DELAYS
+            return GapStep.INPUT_DELAYS
         is_warm_up = isinstance(entry, HistoryGiven) and entry.seq < self._changed_at_seq
         if is_warm_up or entry.seq == self._session.first_seq or self._is_outsiders_target(entry):
-            return Step.BACKTEST
+            return GapStep.BACKTEST
         if isinstance(entry, Published):
-            return Step.DATA
+            return GapStep.DATA
         if isinstance(entry, Command):
-            return Step.COMMANDS
+            return GapStep.COMMANDS
         is_real_funding = isinstance(entry, FundingPaid) and self._session.has_real_funding
-        return Step.FUNDING if is_real_funding else Step.REPORTS
+        return GapStep.FUNDING if is_real_funding else GapStep.REPORTS
 
     def _is_outsiders_target(self, entry: Event) -> bool:
         books = self._session.books
@@ -128,7 +128,7 @@ class Inputs:
 class Delays:
     """The delays of clock events and of the strategy's responses that a live session had."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: LiveSession) -> None:
         """Index the clock events and the strategy's answers."""
         ticks = session.journaled(ClockTicked)
         self._answers = [each for each in session.entries if isinstance(each, TargetsStated | StrategyFailed)]
@@ -168,7 +168,7 @@ class Voters:
     any paid model.
     """
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: LiveSession) -> None:
         """Index the session's questions, and the first verdict on each."""
         self._end = session.end
         requests = list(requests_of(session.derived(QuestionAsked)).values())
@@ -176,12 +176,12 @@ class Voters:
         self._verdicts = {each.request_id: each for each in reversed(session.entries) if isinstance(each, Verdict)}
         self._searches = Counterparts(session.derived(PassagesRequested), "key")
         self._found = {each.cause: each for each in reversed(session.entries) if isinstance(each, PassagesRetrieved)}
-        self.borrowed: Counter[Step] = Counter()
+        self.borrowed: Counter[GapStep] = Counter()
         """Questions to outside models that got the answer to a prompt with other contents."""
-        self.unanswered: Counter[Step] = Counter()
+        self.unanswered: Counter[GapStep] = Counter()
         """Questions to outside models for which the session has no answer."""
 
-    def passages(self, request: PassagesRequested, step: Step) -> list[Timed]:
+    def passages(self, request: PassagesRequested, step: GapStep) -> list[Timed]:
         """Answer a document search with the passages that the matching live search found, and their arrival time.
 
         The list has one item, or none if the live session has no such result.
@@ -189,10 +189,10 @@ class Voters:
         asked = self._searches.find(request, request.deadline_at - request.observed_at)
         if not (asked and (live := self._found.get(asked.id))):
             return []
-        at = request.observed_at + (live.observed_at - asked.observed_at) * (step >= Step.VERDICT_DELAYS)
+        at = request.observed_at + (live.observed_at - asked.observed_at) * (step >= GapStep.VERDICT_DELAYS)
         return [(at, RANK_OF[PassagesRetrieved], request.answer(at, live.passages, live.failure))]
 
-    def answer(self, request: VerdictRequested, book: Book, step: Step) -> list[Timed]:
+    def answer(self, request: VerdictRequested, book: Book, step: GapStep) -> list[Timed]:
         """Return a model's verdict for a replay, with its arrival time; an empty list if it never arrives.
 
         An external model's verdict is taken from the matching live request, or is a failure if there is none. A
@@ -212,13 +212,17 @@ class Voters:
         else:
             within_s = (request.deadline_at - request.observed_at) / NS_PER_S
             verdict = answered(request, voter.answer(request, within_s), latency_ms)
-        if asked is None or step < Step.VERDICT_DELAYS:
+        if asked is None or step < GapStep.VERDICT_DELAYS:
             return [(request.observed_at + latency_ms * NS_PER_MS, RANK_OF[type(verdict)], verdict)]
         return [(request.observed_at + live.observed_at - asked.observed_at, live_rank(live), verdict)] if live else []
 
 
-def _first_step(verdict: Verdict) -> Step:
-    return Step.VERDICT_DELAYS if isinstance(verdict, VerdictFailed) and verdict.reason == "timeout" else Step.VERDICTS
+def _first_step(verdict: Verdict) -> GapStep:
+    return (
+        GapStep.VERDICT_DELAYS
+        if isinstance(verdict, VerdictFailed) and verdict.reason == "timeout"
+        else GapStep.VERDICTS
+    )
 
 
 def _contents(request: VerdictRequested) -> list[PromptPart]:

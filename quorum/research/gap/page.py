@@ -11,7 +11,7 @@ from typing import NamedTuple
 from quorum.display.formats import moment, number, price, signed
 from quorum.reports.pages.figures import Waterfall, WaterfallRow
 from quorum.reports.pages.run_report import write_page
-from quorum.research.gap.account import Changed, Traded
+from quorum.research.gap.account import Changed, CombinedFills
 from quorum.research.gap.chain import Gap
 from quorum.research.gap.incidents import Incident
 
@@ -22,7 +22,7 @@ SMALL_CAPITAL = 100
 """Below it, the book's currency is taken to be a coin, for which two decimals are too few."""
 
 
-class Row(NamedTuple):
+class GapRow(NamedTuple):
     """A row of the table that compares live trading with its backtest: a total, a cause, or a detail of a cause."""
 
     label: str
@@ -32,22 +32,22 @@ class Row(NamedTuple):
     """Set for a step."""
 
 
-def rows(gap: Gap) -> Iterator[Row]:
+def rows(gap: Gap) -> Iterator[GapRow]:
     """Yield the table of a live-versus-backtest comparison: backtest profit, each cause with its steps, live profit.
 
     Profits are rounded before they are subtracted, so the cents add up.
     """
     decimals = _decimals(gap)
 
-    def row(label: str, before: Decimal, after: Decimal, orders: list[Changed] | None = None) -> Row:
+    def row(label: str, before: Decimal, after: Decimal, orders: list[Changed] | None = None) -> GapRow:
         amount = round(after, decimals) - round(before, decimals)
-        return Row(label, amount, signed(amount, decimals), orders)
+        return GapRow(label, amount, signed(amount, decimals), orders)
 
     profit = gap.backtest
     yield row("backtest", Decimal(0), profit)
     for name, part in gap.parts.items():
         if name == "data" and gap.market_events is None:
-            yield Row(name, part.amount, "not measured")
+            yield GapRow(name, part.amount, "not measured")
             continue
         yield row(name, profit, part.steps[-1].profit)
         for step in part.steps:
@@ -94,7 +94,7 @@ def _incident(each: Incident) -> str:
     return f"{each.instrument} {when} {each.detail and f'({each.detail})'}".strip()
 
 
-def traded(side: Traded | None) -> str:
+def traded(side: CombinedFills | None) -> str:
     """Describe in words how an order traded in one of two compared replays."""
     if side is None:
         return "nothing"

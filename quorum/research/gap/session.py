@@ -31,7 +31,7 @@ from quorum.storage.rundir import RunDir
 FRAME_ROWS = 65_536
 
 
-class Step(IntEnum):
+class GapStep(IntEnum):
     """The steps from a backtest to its live session.
 
     Each replaces one more simulated element, such as fees, by the real one.
@@ -51,29 +51,29 @@ class Step(IntEnum):
     REPORTS = auto()
 
 
-PARTS: dict[str, dict[Step, str]] = {
-    "data": {Step.DATA: "missing, extra and different data"},
+PARTS: dict[str, dict[GapStep, str]] = {
+    "data": {GapStep.DATA: "missing, extra and different data"},
     "decisions": {
-        Step.COMMANDS: "commands and changes of the book",
-        Step.VERDICTS: "failed and different verdicts",
+        GapStep.COMMANDS: "commands and changes of the book",
+        GapStep.VERDICTS: "failed and different verdicts",
     },
     "latency": {
-        Step.INPUT_DELAYS: "late data, clock and backlogs",
-        Step.VERDICT_DELAYS: "late verdicts and targets",
-        Step.ORDER_DELAYS: "late orders, cancels and reports",
+        GapStep.INPUT_DELAYS: "late data, clock and backlogs",
+        GapStep.VERDICT_DELAYS: "late verdicts and targets",
+        GapStep.ORDER_DELAYS: "late orders, cancels and reports",
     },
-    "fees": {Step.FEE_RATES: "fee rates", Step.FUNDING: "funding"},
+    "fees": {GapStep.FEE_RATES: "fee rates", GapStep.FUNDING: "funding"},
     "fills": {
-        Step.PRICES: "fill prices",
-        Step.REJECTIONS: "rejected orders",
-        Step.REPORTS: "all else in the venue's reports",
+        GapStep.PRICES: "fill prices",
+        GapStep.REJECTIONS: "rejected orders",
+        GapStep.REPORTS: "all else in the venue's reports",
     },
 }
 """Fees come before fills: a fee changes the size of later orders, which the recorded fills could not follow.
 Prices come before rejections: a worse price moves a stop, after which the venue rejects the exit."""
 
 
-class Market(NamedTuple):
+class SessionData(NamedTuple):
     """Market data sorted by time, with a rank for each row that breaks ties with other events at the same time."""
 
     frame: Frame
@@ -87,7 +87,7 @@ class Market(NamedTuple):
             return lo
         return lo + int(self.ranks[lo : times.searchsorted(at, "right")].searchsorted(rank, "right"))
 
-    def select(self, rows: Ints, instruments: tuple[str, ...]) -> Market:
+    def select(self, rows: Ints, instruments: tuple[str, ...]) -> SessionData:
         """Return the given rows, without those of other instruments, and renumbered to the order of `instruments`."""
         frame = self.frame
         places = np.array([instruments.index(each) if each in instruments else -1 for each in frame.instruments])
@@ -96,10 +96,10 @@ class Market(NamedTuple):
         ids = tuple(frame.ids[row] for row in rows.tolist()) if frame.ids else ()
         rest = frame.values[rows], ids, None, None if frame.depth is None else frame.depth[rows]
         chosen = Frame(instruments, kind, places[instrument], number, occurred_at, observed_at, *rest)
-        return Market(chosen, self.ranks[rows])
+        return SessionData(chosen, self.ranks[rows])
 
 
-class Compared(msgspec.Struct, frozen=True):
+class ComparedData(msgspec.Struct, frozen=True):
     """Counts of the market events that live and historical data share, differ on, or have on one side only."""
 
     shared: int
@@ -109,12 +109,12 @@ class Compared(msgspec.Struct, frozen=True):
     only_live: int
 
 
-def ranked(frame: Frame) -> Market:
+def ranked(frame: Frame) -> SessionData:
     """Assign market rows the tie-breaking rank that they have in a backtest, among events with the same time."""
-    return Market(frame, np.full(len(frame), RANKS["ticks"]))
+    return SessionData(frame, np.full(len(frame), RANKS["ticks"]))
 
 
-def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
+def on_time(live: Frame, reference: Frame) -> tuple[SessionData, ComparedData]:
     """Return live market data with the arrival times and order of the historical data.
 
     Unmatched rows keep their times.
@@ -130,7 +130,7 @@ def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
     )
     different = int((live.values[ours] != reference.values[theirs]).any(axis=1).sum())
     market = ranked(moved).select(np.lexsort((places, times)), live.instruments)
-    return market, Compared(len(ours), different, count - len(ours), len(live) - len(ours))
+    return market, ComparedData(len(ours), different, count - len(ours), len(live) - len(ours))
 
 
 def _twins(live: Frame, reference: Frame) -> tuple[Ints, Ints]:
@@ -172,7 +172,7 @@ ORDER_KIND = "instrument", "side", "role"
 NOT_LIVE = "is not a live session from `quorum books export`; to compare two backtests, name both"
 
 
-class Session:
+class LiveSession:
     """A live session in memory, from its first settings to its last journal record."""
 
     def __init__(self, folder: Path) -> None:
@@ -194,7 +194,7 @@ class Session:
         """The journal without its market data."""
         self.start = self.end = 0
         frames, ranks = zip(*self._split(read_journal(journal)), strict=True)
-        self.market = Market(Frame.joined(frames, tuple(self.instruments)), np.concatenate(ranks))
+        self.market = SessionData(Frame.joined(frames, tuple(self.instruments)), np.concatenate(ranks))
         if not len(self.market.frame):
             raise ArchiveError(f"{folder}: {NOT_LIVE}")
         self.orders = self.derived(OrderRequested)
@@ -203,7 +203,7 @@ class Session:
         """Whether a real venue charged funding. The simulated one names a rate as the cause of each payment."""
         self.confirmations = {each.id: each for each in self.derived(ConfirmationRequested)}
 
-    def _split(self, journal: Iterable[Event]) -> Iterator[Market]:
+    def _split(self, journal: Iterable[Event]) -> Iterator[SessionData]:
         """Yield the market data as columns, and keep the other entries."""
         rows: list[Event] = []
         for entry in journal:
@@ -219,8 +219,8 @@ class Session:
                 rows = []
         yield self._columns(rows)
 
-    def _columns(self, rows: Sequence[Event]) -> Market:
-        return Market(Frame.of_events(rows, tuple(self.instruments)), np.array([*map(live_rank, rows)], np.int64))
+    def _columns(self, rows: Sequence[Event]) -> SessionData:
+        return SessionData(Frame.of_events(rows, tuple(self.instruments)), np.array([*map(live_rank, rows)], np.int64))
 
     def derived(self, kind: type[E]) -> list[E]:
         """Return the events of one type that the desk emitted, in order."""

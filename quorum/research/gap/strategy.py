@@ -10,7 +10,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import E, Event
 from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.strategies.host.errors import for_topic
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import Load
 from quorum.strategies.host.moments import Closed
 
@@ -24,7 +24,7 @@ class SessionStrategy:
     def __init__(self, desk: Desk, load: Load) -> None:
         """Load nothing yet."""
         self._desk, self._load, self.due = desk, load, NEVER
-        self._host: Host | None = None
+        self._host: CodeHost | None = None
         self._saw = 0
 
     def continue_with(self, desk: Desk) -> None:
@@ -32,7 +32,7 @@ class SessionStrategy:
 
         Raises BookError if the book's Python files are not trusted, or do not load.
         """
-        self._desk, self._host = desk, self._host.continued(desk) if self._host else Host(desk, self._load)
+        self._desk, self._host = desk, self._host.continued(desk) if self._host else CodeHost(desk, self._load)
         self.due = self._host.due
 
     def answer(self, closed: Closed, now: int, journal: Callable[[Event], None]) -> None:

@@ -11,12 +11,12 @@ from quorum.ledger.money import ZERO, plain, price_step, quantize
 from quorum.ledger.order_states import PROTECTIVE
 from quorum.market.frame import Frame
 from quorum.replay.engine import FILLS_RANK
-from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
+from quorum.replay.exchange.costs import FEE_STEP, Costs, FillTerms
 from quorum.replay.exchange.instrument_orders import WOULD_TAKE, Listing
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.exchange.state import Moment, Working
-from quorum.research.gap.session import ORDER_KIND, Counterparts, Session, Step, Timed, live_rank, nearest
+from quorum.research.gap.session import ORDER_KIND, Counterparts, GapStep, LiveSession, Timed, live_rank, nearest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.accounting import PositionChanged
@@ -48,7 +48,7 @@ class _Queue:
 class Reports:
     """Looks up the real venue's fills and rejections for the live order that matches a simulated one."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: LiveSession) -> None:
         """Index the reports by order."""
         self._end, self._bar_ns = session.end, session.book.features.bar_s * NS_PER_S
         self._counterparts = Counterparts(session.orders, *ORDER_KIND)
@@ -137,13 +137,13 @@ class Reports:
         return at, rank, report
 
 
-class Venue(SimulatedExchange):
+class AdoptingExchange(SimulatedExchange):
     """A simulated exchange that adopts a live session's real delays, fees, prices and rejections, step by step.
 
-    Before `Step.ORDER_DELAYS`, it behaves as in any backtest.
+    Before `GapStep.ORDER_DELAYS`, it behaves as in any backtest.
     """
 
-    def __init__(self, book: Book, reports: Reports, step: Step) -> None:
+    def __init__(self, book: Book, reports: Reports, step: GapStep) -> None:
         """Start without positions."""
         super().__init__(book, partial(_SessionCosts, reports, step))
         self._reports, self._step = reports, step
@@ -156,15 +156,15 @@ class Venue(SimulatedExchange):
         return super().on_row(frame, row)
 
     def submit(self, order: OrderRequested) -> list[Event]:
-        """Submit a simulated order. From `Step.ORDER_DELAYS` on, it is delayed as much as in the live session."""
-        if self._step >= Step.ORDER_DELAYS:
+        """Submit a simulated order. From `GapStep.ORDER_DELAYS` on, it is delayed as much as in the live session."""
+        if self._step >= GapStep.ORDER_DELAYS:
             extra_ns = self._reports.order_delay(order, self._latency_ns) - self._latency_ns
             order = replace(order, observed_at=order.observed_at + extra_ns)
         return super().submit(order)
 
     def cancel(self, request: CancelRequested) -> list[Event]:
-        """Cancel a simulated order. From `Step.ORDER_DELAYS` on, this is delayed as much as in the live session."""
-        if self._step >= Step.ORDER_DELAYS:
+        """Cancel a simulated order. From `GapStep.ORDER_DELAYS` on, this is delayed as much as in the live session."""
+        if self._step >= GapStep.ORDER_DELAYS:
             extra_ns = self._reports.cancel_delay(request, self._latency_ns) - self._latency_ns
             request = replace(request, observed_at=request.observed_at + extra_ns)
         return super().cancel(request)
@@ -179,7 +179,7 @@ class Venue(SimulatedExchange):
         return paid
 
     def _refusal(self, order: OrderRequested, listing: Listing | None) -> str:
-        for answer in self._reports.of(order.id) if self._step >= Step.REJECTIONS else ():
+        for answer in self._reports.of(order.id) if self._step >= GapStep.REJECTIONS else ():
             if isinstance(answer, OrderRejected) and answer.reason != WOULD_TAKE:  # which the next row decides
                 return answer.reason or "rejected"
         return super()._refusal(order, listing)
@@ -188,20 +188,20 @@ class Venue(SimulatedExchange):
 class _SessionCosts(Costs):
     """The fees and prices of the session's fills, from the steps that take them over."""
 
-    def __init__(self, reports: Reports, step: Step, venue: VenueSettings, instrument: Instrument) -> None:
+    def __init__(self, reports: Reports, step: GapStep, venue: VenueSettings, instrument: Instrument) -> None:
         super().__init__(venue, instrument)
         self._reports, self._step = reports, step
 
     def price(self, order: Working, hit: Hit, row: Moment, at: int) -> Decimal:
-        fills = self._fills(order, at) if self._step >= Step.PRICES else []
+        fills = self._fills(order, at) if self._step >= GapStep.PRICES else []
         if not fills:
             return super().price(order, hit, row, at)
         mean, tick = _value(fills) / sum(fill.quantity for fill in fills), self.instrument.tick_size
         return quantize(mean, price_step(mean, tick and tick * FEE_STEP))
 
-    def fee_of_fill(self, order: Working, deal: Deal, at: int) -> Decimal:
+    def fee_of_fill(self, order: Working, deal: FillTerms, at: int) -> Decimal:
         modeled, multiplier = self.fee(deal, order), self.instrument.multiplier
-        if self._step >= Step.FEE_RATES:
+        if self._step >= GapStep.FEE_RATES:
             fills = self._fills(order, at) or self._reports.nearest_fill(self.instrument.id, deal.liquidity, at)
             deals = (replace(deal, side=x.side, quantity=x.quantity, notional=_value([x]) * multiplier) for x in fills)
             if [x.fee for x in fills] != list(map(self.fee, deals)):

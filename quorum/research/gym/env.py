@@ -13,7 +13,7 @@ from gymnasium.vector import SyncVectorEnv
 
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings, without_votes
-from quorum.research.gym.episode import Episode, Info, Market, Observation, Step, observation_space
+from quorum.research.gym.episode import Episode, EpisodeData, Info, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -23,11 +23,11 @@ POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
 """What each discrete action asks for: short, flat, long."""
 
 
-class Task(NamedTuple):
+class GymTask(NamedTuple):
     """The book, market data and options that all episodes of a Gymnasium environment share."""
 
     book: Book
-    market: Market
+    market: EpisodeData
     continuous: bool
     episode_steps: int
     decision_ms: int
@@ -52,7 +52,7 @@ class TradingEnv(Env[Observation, Any]):
     docs/guides/machine-learning.md describes the observations.
     """
 
-    def __init__(self, task: Task) -> None:
+    def __init__(self, task: GymTask) -> None:
         """Declare the spaces."""
         self.task = task
         self.observation_space = observation_space(task.book)
@@ -116,7 +116,7 @@ def task_of(
     end: str | date | None = None,
     render_mode: str | None = None,
     **changes: object,
-) -> Task:
+) -> GymTask:
     """Load the book and the market data of a Gymnasium environment. `gymnasium.make` passes its keywords here.
 
     The policy's actions replace the book's strategy and voters. The book's costs and risk limits still apply.
@@ -152,7 +152,7 @@ def task_of(
         raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
     data, path = changed_settings(book, None, None, changes, archive)
     built = build_book(without_votes(data, "external"), path)
-    market = Market(built, sources_of(built, path, archive, start, end, None, None))
+    market = EpisodeData(built, sources_of(built, path, archive, start, end, None, None))
     if episode_steps is not None and not 1 <= episode_steps <= market.steps:
         raise BookError(f"episode_steps cannot be {episode_steps}; this period allows 1 to {market.steps:,}")
-    return Task(built, market, continuous, episode_steps or market.steps, decision_ms)
+    return GymTask(built, market, continuous, episode_steps or market.steps, decision_ms)

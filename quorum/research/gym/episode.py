@@ -39,7 +39,7 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series import bars as b
 from quorum.series.define import Bar, rule
 from quorum.storage.log import NoLog
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 
 CANDLES = 100
 """Number of candles in an observation."""
@@ -54,7 +54,7 @@ Info = dict[str, Any]
 Step = tuple[Observation, float, bool, bool, Info]
 
 
-class Market:
+class EpisodeData:
     """The market data of one instrument, which any number of reinforcement-learning episodes share.
 
     A policy observes it at points numbered 0 to `steps`. Each point is the market event that completes a candle.
@@ -153,25 +153,28 @@ class Observer:
 
     def observe(self, candles: Floats, wanted: float) -> Observation:
         """Return the present observation. `wanted` is the position that the policy chose last."""
-        desk, (holding,), self._reader.now = self._desk, self._desk.listed, self._desk.now
-        count, tone = text_window.tone(desk, holding.name)
-        news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, holding.name))
-        purchase = desk.accounts.purchases.get(holding.name)
+        desk, (instrument,), self._reader.now = self._desk, self._desk.listed, self._desk.now
+        count, tone = text_window.tone(desk, instrument.name)
+        news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, instrument.name))
+        purchase = desk.accounts.purchases.get(instrument.name)
         with localcontext(CONTEXT):
-            held, cost = desk.value(holding), purchase.paid if purchase else desk.rate(holding) * holding.position.cost
+            held, cost = (
+                desk.value(instrument),
+                purchase.paid if purchase else desk.rate(instrument) * instrument.position.cost,
+            )
             amounts = map(float, (held, held - cost, held + desk.cash()))
         return {
             "candles": candles,
             "sentiment": np.array((tone, count)),
             "news": _UNLISTED.sub("?", news),
-            "account": np.array([wanted, sign(holding.position.quantity), *(x / self._capital for x in amounts)]),
+            "account": np.array([wanted, sign(instrument.position.quantity), *(x / self._capital for x in amounts)]),
         }
 
 
 class Episode(Backtest):
     """One reinforcement-learning episode: a backtest that waits after each candle for the policy's next position."""
 
-    def __init__(self, book: Book, market: Market, first: int, last: int, decision_ns: int) -> None:
+    def __init__(self, book: Book, market: EpisodeData, first: int, last: int, decision_ns: int) -> None:
         """Warm a new desk up on the candles of the first observation."""
 
         @rule(reenter=False)
@@ -180,7 +183,7 @@ class Episode(Backtest):
 
         inputs = market.inputs(first, last)
         data = Data(market.frames(first, last), inputs)
-        super().__init__(book, data, sink=NoLog(self._follow), host=lambda desk: Host(desk, strategy=policy))
+        super().__init__(book, data, sink=NoLog(self._follow), host=lambda desk: CodeHost(desk, strategy=policy))
         self._market, self._point, self._last, self._decision_ns = market, first, last, decision_ns
         self._observer, self._trading = Observer(self.desk), TradingWatch()
         self._wanted, self._equity, self._rejected = 0.0, book.cash, ""
@@ -225,8 +228,8 @@ class Episode(Backtest):
         """Return why no action matters any more, or an empty string. A later command might lift a halt."""
         if self._equity <= 0:
             return "the book has lost all its capital"
-        (holding,) = self.desk.listed
-        is_flat = not holding.position.quantity and not holding.orders.working
+        (instrument,) = self.desk.listed
+        is_flat = not instrument.position.quantity and not instrument.orders.working
         return self._trading.why_halted if is_flat and self.now > self._last_command_at else ""
 
     def _follow(self, event: Event) -> None:

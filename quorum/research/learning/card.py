@@ -16,7 +16,7 @@ from quorum.schemas.errors import ArchiveError
 CARD = "card.json"
 
 
-class Metric(msgspec.Struct, frozen=True):
+class Measurement(msgspec.Struct, frozen=True):
     """A measured value with its 95 % interval, and the number of cases behind it."""
 
     value: float
@@ -39,7 +39,7 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
     software: Software
     seed: int
     settings: dict[str, int | float | str]
-    metrics: dict[str, Metric] = {}
+    metrics: dict[str, Measurement] = {}
     """Empty until the model is evaluated."""
 
 

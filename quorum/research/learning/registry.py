@@ -20,7 +20,7 @@ from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.strict_yaml import read_yaml
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import CARD, Card, read_card
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.book.files import build_book, load_book
 
@@ -67,7 +67,7 @@ def register(registry: Path, trained: Path, family: str) -> Version:
         with TemporaryDirectory(prefix=".", dir=registry) as aside:
             new, source = Path(aside, folder.name), trained / card.file
             new.mkdir()
-            copy_verified(Weights(path=str(source), sha256=card.sha256), source, new / card.file)
+            copy_verified(ModelFile(path=str(source), sha256=card.sha256), source, new / card.file)
             copyfile(trained / CARD, new / CARD)
             for file in new.iterdir():
                 file.chmod(READ_ONLY)

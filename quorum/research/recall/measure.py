@@ -16,7 +16,7 @@ from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.luck.sharpe import NORMAL
 from quorum.reports.measures.bootstrap import Resamples, interval_of
-from quorum.research.recall.question_variants import MIN_CASES, Arm, Day, Period, Plan, utc
+from quorum.research.recall.question_variants import MIN_CASES, Arm, RecalledDay, RecallPeriod, RecallPlan, utc
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import VerdictGiven
@@ -36,7 +36,7 @@ MAX_INVALID_SHARE = 0.2
 """Invalid answers are not random: a model that sees through the mask may answer in true prices."""
 
 
-class Figure(msgspec.Struct, frozen=True):
+class RecallEstimate(msgspec.Struct, frozen=True):
     """An estimate and its interval, in basis points per question."""
 
     value: float
@@ -54,16 +54,16 @@ class Edges(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     questions: int
-    arms: dict[Arm, Figure]
+    arms: dict[Arm, RecallEstimate]
     """Mean of vote times the return that really followed."""
-    always_buy: Figure
-    timing: Figure
+    always_buy: RecallEstimate
+    timing: RecallEstimate
     """The recorded edge without what a constant vote earns from the market's drift."""
-    mask_loss: Figure
+    mask_loss: RecallEstimate
     """Recorded minus masked."""
-    date_gain: Figure
+    date_gain: RecallEstimate
     """Dated minus misdated: both show a name and a date, but only one pair is true."""
-    decoy: Figure
+    decoy: RecallEstimate
     """Covariance of the misdated vote with the return after the wrong date."""
 
 
@@ -74,11 +74,11 @@ class ClosedBook(msgspec.Struct, frozen=True, kw_only=True):
     claimed: int
     right: int
     """Claimed days on which most of its directions were right."""
-    edge: Figure
+    edge: RecallEstimate
     """Covariance of its mean answer with the day's return."""
 
 
-class Finding(msgspec.Struct, frozen=True, kw_only=True):
+class RecallFinding(msgspec.Struct, frozen=True, kw_only=True):
     """One model's results in the test of whether it memorized past prices.
 
     A part is None without enough valid answers.
@@ -92,9 +92,9 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     after: Edges | None
     closed_before: ClosedBook | None
     closed_after: ClosedBook | None
-    memory: Figure | None
+    memory: RecallEstimate | None
     """What the mask takes away before the cut-off, beyond what it takes away after it."""
-    masked_drop: Figure | None
+    masked_drop: RecallEstimate | None
     """The masked edge before the cut-off, beyond that after it."""
 
 
@@ -108,7 +108,7 @@ class _Draws(NamedTuple):
     """Mean absolute return."""
 
 
-def votes_of(book: Book, plan: Plan, recorded: RecordedVerdicts) -> dict[str, int]:
+def votes_of(book: Book, plan: RecallPlan, recorded: RecordedVerdicts) -> dict[str, int]:
     """Return a model's recorded votes in a memorization test, by request id: 1 for BUY, -1 for SELL, 0 for HOLD.
 
     A vote without confidence, or below the book's `min_confidence`, is 0. Failed and missing answers are left out.
@@ -121,7 +121,7 @@ def votes_of(book: Book, plan: Plan, recorded: RecordedVerdicts) -> dict[str, in
     }
 
 
-def measure(plan: Plan, votes: Mapping[str, int]) -> Finding:
+def measure(plan: RecallPlan, votes: Mapping[str, int]) -> RecallFinding:
     """Compute one model's results in the test for memorized prices. `votes` has its valid answers by request id."""
     before, after = _draws(plan.before, votes, seed=0), _draws(plan.after, votes, seed=1)
     memory = masked_drop = None
@@ -130,7 +130,7 @@ def measure(plan: Plan, votes: Mapping[str, int]) -> Finding:
         memory = _figure(before.mask_loss - scale * after.mask_loss)
         masked_drop = _figure(before.masked - scale * after.masked)
     cases = plan.before.cases + plan.after.cases
-    return Finding(
+    return RecallFinding(
         model=plan.model,
         cutoff=utc(plan.cutoff_ns),
         invalid_share=sum(any(each.id not in votes for each in case.requests.values()) for case in cases) / len(cases),
@@ -143,7 +143,7 @@ def measure(plan: Plan, votes: Mapping[str, int]) -> Finding:
     )
 
 
-def _draws(period: Period, votes: Mapping[str, int], seed: int) -> _Draws | None:
+def _draws(period: RecallPeriod, votes: Mapping[str, int], seed: int) -> _Draws | None:
     cases = [case for case in period.cases if all(each.id in votes for each in case.requests.values())]
     if len(cases) < MIN_CASES:
         return None
@@ -164,7 +164,7 @@ def _draws(period: Period, votes: Mapping[str, int], seed: int) -> _Draws | None
     return _Draws(edges, edge["masked"], mask_loss, resampled.means(np.abs(change)))
 
 
-def _closed_book(asked: Sequence[Day], votes: Mapping[str, int]) -> ClosedBook | None:
+def _closed_book(asked: Sequence[RecalledDay], votes: Mapping[str, int]) -> ClosedBook | None:
     days = [day for day in asked if all(each.id in votes for each in day.requests)]
     if len(days) < MIN_CASES:
         return None
@@ -178,10 +178,10 @@ def _closed_book(asked: Sequence[Day], votes: Mapping[str, int]) -> ClosedBook |
     )
 
 
-def _figure(draws: Floats, widening: float = 1.0) -> Figure:
+def _figure(draws: Floats, widening: float = 1.0) -> RecallEstimate:
     value = draws[0]
     bounds = value + widening * (np.array(interval_of(draws, TAILS)) - value)
-    return Figure(*(round(BPS * float(each), 6) for each in (value, *bounds)))
+    return RecallEstimate(*(round(BPS * float(each), 6) for each in (value, *bounds)))
 
 
 class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
@@ -190,16 +190,16 @@ class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
     kind: Kind
     sentence: str
     cautions: list[str]
-    finding: Finding
+    finding: RecallFinding
 
 
-def conclude(finding: Finding) -> Conclusion:
+def conclude(finding: RecallFinding) -> Conclusion:
     """Decide from a model's test results whether its edge comes from skill or from memorized prices."""
     kind, sentence = _judge(finding)
     return Conclusion(kind=kind, sentence=sentence, cautions=list(_cautions(finding)), finding=finding)
 
 
-def _judge(finding: Finding) -> tuple[Kind, str]:
+def _judge(finding: RecallFinding) -> tuple[Kind, str]:
     before, after, memory = finding.before, finding.after, finding.memory
     if before is None or finding.invalid_share > MAX_INVALID_SHARE:
         return "unclear", f"{_unclear(finding.model, None)}: too few of its answers are valid."
@@ -254,7 +254,7 @@ def _recall(edges: Edges | None, closed: ClosedBook | None) -> str:
     return "; ".join(sign for sign, figure in signs.items() if figure and figure.low > 0)
 
 
-def _cautions(finding: Finding) -> Iterator[str]:
+def _cautions(finding: RecallFinding) -> Iterator[str]:
     if signs := _recall(finding.before, finding.closed_before):
         yield f"It seems to know the time before its cut-off: {signs}."
     if finding.masked_drop and finding.masked_drop.low > 0:

@@ -20,7 +20,7 @@ from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
 from quorum.display.formats import moment
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.cassette.find_questions import Span
+from quorum.replay.cassette.find_questions import ArchiveSpan
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.settings import Progress
@@ -59,7 +59,7 @@ class Move(NamedTuple):
         return self.request.observed_at
 
 
-class History:
+class QuestionCollector:
     """A stand-in for the models that always abstains, and collects the questions that a backtest asks,
     by instrument.
     """
@@ -98,7 +98,7 @@ class History:
         return _in_order(moves)
 
 
-def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]) -> History:
+def read_history(book: Book, span: ArchiveSpan, on_progress: Callable[[Progress], None]) -> QuestionCollector:
     """Backtest a book with a voter that always abstains, to collect its questions with their real names and dates.
 
     Raises BookError if its voters use tools, or if its questions depend on earlier answers or trades.
@@ -122,7 +122,7 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
         strategy=replace(book.strategy, rule="ema_cross" if book.strategy.rule == "ema_cross" else "none", settings={}),
         risk=replace(book.risk, code=None),
     )
-    source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), History(book)
+    source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), QuestionCollector(book)
     run = Backtest(asks, Data.streamed(asks, source, Past(span.archive, asks, span.start_ns)), history)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
@@ -150,7 +150,7 @@ class Design(NamedTuple):
     horizon_min: int
 
 
-class Case(NamedTuple):
+class RecallCase(NamedTuple):
     """One question of the test for memorized prices, in each of its variants, such as with a false name and date."""
 
     move: Move
@@ -159,27 +159,27 @@ class Case(NamedTuple):
     requests: dict[Arm, VerdictRequested]
 
 
-class Day(NamedTuple):
+class RecalledDay(NamedTuple):
     """A question about a past day's price move that shows the model no data, with its repetitions."""
 
     move: Move
     requests: list[VerdictRequested]
 
 
-class Period(NamedTuple):
+class RecallPeriod(NamedTuple):
     """The test questions dated before a model's training cut-off, or those after it, in order of time."""
 
-    cases: list[Case]
-    days: list[Day]
+    cases: list[RecallCase]
+    days: list[RecalledDay]
 
 
-class Plan(NamedTuple):
+class RecallPlan(NamedTuple):
     """All questions that one model is asked in the test for memorized prices."""
 
     model: str
     cutoff_ns: int
-    before: Period
-    after: Period
+    before: RecallPeriod
+    after: RecallPeriod
 
     def requests(self) -> Iterator[VerdictRequested]:
         """Yield every request."""
@@ -188,7 +188,7 @@ class Plan(NamedTuple):
             yield from (request for day in period.days for request in day.requests)
 
 
-def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: Design) -> Plan:
+def plan_of(book: Book, history: QuestionCollector, model: str, cutoff_ns: int, design: Design) -> RecallPlan:
     """Choose a model's questions for the test for memorized prices, before and after its training cut-off.
 
     Price moves that span the cut-off are left out. A period with too few moves gets no questions.
@@ -198,14 +198,14 @@ def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: De
         days = []  # a closed-book question has only words
     masking = instruction_of(replace(book, analysts=replace(book.analysts, mask=True)))
 
-    def period(start: float, end: float) -> Period:
+    def period(start: float, end: float) -> RecallPeriod:
         pool, dates = ([each for each in all_ if start <= each.at and each.until <= end] for all_ in (moves, days))
-        return Period(
+        return RecallPeriod(
             [_case(book, model, masking, pool[k], _decoy(pool, k)) for k in _chosen(pool, design.questions)],
             [_day(model, dates[k], book.analysts.sample) for k in _chosen(dates, design.days)],
         )
 
-    return Plan(model, cutoff_ns, period(0, cutoff_ns), period(cutoff_ns, float("inf")))
+    return RecallPlan(model, cutoff_ns, period(0, cutoff_ns), period(cutoff_ns, float("inf")))
 
 
 def utc(at: int) -> str:
@@ -226,7 +226,7 @@ def _decoy(pool: Sequence[Move], k: int) -> Move:
     return second if first.request.instrument == pool[k].request.instrument else first
 
 
-def _case(book: Book, model: str, masking: InstructionPart, move: Move, decoy: Move) -> Case:
+def _case(book: Book, model: str, masking: InstructionPart, move: Move, decoy: Move) -> RecallCase:
     masked = replace(move.request, prompt=prompt_of(book, model, (masking, *move.request.prompt[1:])))
     shown = as_shown(masked)
     arms: dict[Arm, VerdictRequested] = {
@@ -235,7 +235,7 @@ def _case(book: Book, model: str, masking: InstructionPart, move: Move, decoy: M
         "dated": _dated(shown, move),
         "misdated": _dated(shown, decoy),
     }
-    return Case(move, decoy, {arm: _addressed(request, model) for arm, request in arms.items()})
+    return RecallCase(move, decoy, {arm: _addressed(request, model) for arm, request in arms.items()})
 
 
 def _dated(shown: VerdictRequested, move: Move) -> VerdictRequested:
@@ -248,11 +248,11 @@ def _dated(shown: VerdictRequested, move: Move) -> VerdictRequested:
     return replace(request, prompt=tuple(prompt))
 
 
-def _day(model: str, move: Move, sample: int) -> Day:
+def _day(model: str, move: Move, sample: int) -> RecalledDay:
     # The name is part of the text because only the prompt's parts are hashed.
     question = f"Did {move.request.instrument} rise or fall from {utc(move.at)} to {utc(move.until)}?"
     prompts = [(InstructionPart(text=CLOSED_BOOK + question, sample=sample * REPEATS + k),) for k in range(REPEATS)]
-    return Day(move, [_addressed(replace(move.request, prompt=prompt), model) for prompt in prompts])
+    return RecalledDay(move, [_addressed(replace(move.request, prompt=prompt), model) for prompt in prompts])
 
 
 def _addressed(request: VerdictRequested, model: str) -> VerdictRequested:

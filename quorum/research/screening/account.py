@@ -10,7 +10,7 @@ from quorum.display.formats import iso
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.trading_watch import IDLE_SHARE, Stop
 from quorum.research.screening.allow_list import NeedsEngineError
-from quorum.research.screening.market import Market
+from quorum.research.screening.market import ScreenedBars
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
@@ -20,7 +20,7 @@ ROUNDING = 1 + 5e-14
 LONGEST_BACKOFF_S = 3_600
 
 
-class Terms(NamedTuple):
+class TradingTerms(NamedTuple):
     """The terms on which one instrument trades. For a portfolio, each field is an array. Quantities are in lots."""
 
     units: float
@@ -39,7 +39,7 @@ class Terms(NamedTuple):
     """Number of lots that may fill for each unit of a bar's volume; infinite without a limit."""
 
     @classmethod
-    def of(cls, book: Book, instrument: Instrument) -> Terms:
+    def of(cls, book: Book, instrument: Instrument) -> TradingTerms:
         """Return the terms that a book states. Raises NeedsEngineError."""
         fees = book.venue.at(instrument.id)
         lot = float(instrument.lot_size)
@@ -60,7 +60,7 @@ class Terms(NamedTuple):
         )
 
 
-class Traded(NamedTuple):
+class ScreenResult(NamedTuple):
     """The result of screening a book."""
 
     equity: Floats
@@ -86,10 +86,10 @@ class Traded(NamedTuple):
         return Stop(at=iso(self.refused_from), why="since then all entries were refused", idle_days=idle_days), at
 
 
-class Account:
+class ScreenedAccount:
     """The cash of a screened book, and its counts. Rows are those of the market."""
 
-    def __init__(self, book: Book, market: Market) -> None:
+    def __init__(self, book: Book, market: ScreenedBars) -> None:
         """Start with the book's cash."""
         self.book = book
         self.market = market
@@ -132,7 +132,7 @@ class Account:
         if is_late and market.can_fill[row + 1, instruments].any():
             raise NeedsEngineError("an order was canceled while it waited for trading to resume")
 
-    def result(self, equity: Floats, *, ends_open: bool) -> Traded:
+    def result(self, equity: Floats, *, ends_open: bool) -> ScreenResult:
         """Return the result, given the equity at the `mark_rows` of the market."""
         market = self.market
         for at, row, gain in self._payouts:
@@ -142,7 +142,7 @@ class Account:
         equity[0] = float(self.book.cash)
         if equity.min() <= 0:
             raise NeedsEngineError("the book has lost all its equity")
-        return Traded(
+        return ScreenResult(
             equity=equity,
             orders=self.orders,
             fills=self.fills,

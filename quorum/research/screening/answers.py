@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.goals.sizer import largest_size
 from quorum.research.screening.allow_list import NeedsEngineError
-from quorum.research.screening.market import Action, Market
+from quorum.research.screening.market import Action, ScreenedBars
 from quorum.schemas.book.book import Book
 from quorum.series.define import FLAT, REMOVE, Want
 from quorum.series.streaming import Bars
@@ -26,10 +26,10 @@ LEVELS = "stop", "take_profit", "stop_pct", "take_profit_pct"
 _OTHER_TERMS = tuple(name for name in Want._fields if name not in ("position", "reason", *LEVELS))
 
 
-class Answers(ABC):
-    """Keeps `last` and the lock after a trade's end, as `strategies.host.rules.Rule` does for market orders."""
+class ScreenedAnswers(ABC):
+    """Keeps `last` and the lock after a trade's end, as `strategies.host.rules.RuleCaller` does for market orders."""
 
-    def __init__(self, book: Book, market: Market, *, reenters: bool) -> None:
+    def __init__(self, book: Book, market: ScreenedBars, *, reenters: bool) -> None:
         """Start flat."""
         self._market = market
         self._reenters = reenters
@@ -90,10 +90,10 @@ def _check_simple(want: Want) -> None:
         raise NeedsEngineError("strategy.rule removes a stop or a take-profit")
 
 
-class RuleAnswers(Answers):
+class RuleAnswers(ScreenedAnswers):
     """Calls a `@rule` on every bar, with the indicators that the full engine would give it."""
 
-    def __init__(self, book: Book, market: Market, host: StrategyHost) -> None:
+    def __init__(self, book: Book, market: ScreenedBars, host: StrategyHost) -> None:
         """Take a strategy that is warmed up. Raises NeedsEngineError if it reads more than bars and series."""
         super().__init__(book, market, reenters=host.definition.reenters)
         self._inputs = host.inputs
@@ -105,7 +105,7 @@ class RuleAnswers(Answers):
             raise NeedsEngineError("strategy.rule reads bars that are longer than features.bar_s")
 
     def next_change(self, row: int, until: int, below: float, above: float) -> tuple[int, Want | None]:
-        """Call the rule on each of these bars. See `Answers.next_change`."""
+        """Call the rule on each of these bars. See `ScreenedAnswers.next_change`."""
         inputs = self._inputs
         rule = self._rule
         first, bars = self._market.bars_around(row)
@@ -139,10 +139,10 @@ class RuleAnswers(Answers):
         self._inputs.follow_action(action.taken, action.applied)
 
 
-class ColumnAnswers(Answers):
+class ColumnAnswers(ScreenedAnswers):
     """Reads a signal, or the columns of a vectorized strategy. Only the rows at which they change take any time."""
 
-    def __init__(self, book: Book, market: Market, columns: Answer, *, reenters: bool) -> None:
+    def __init__(self, book: Book, market: ScreenedBars, columns: Answer, *, reenters: bool) -> None:
         """Take columns with a value or NaN for each row of the market. Raises NeedsEngineError."""
         super().__init__(book, market, reenters=reenters)
         for name in sorted(columns.keys() - {"position", "size", *FLAGS, *LEVELS}):
@@ -160,7 +160,7 @@ class ColumnAnswers(Answers):
         self._changes: list[int] = [*np.flatnonzero(matters).tolist(), len(market)]
 
     def next_change(self, row: int, until: int, below: float, above: float) -> tuple[int, Want | None]:
-        """Read the row, and pass over those that repeat it. See `Answers.next_change`."""
+        """Read the row, and pass over those that repeat it. See `ScreenedAnswers.next_change`."""
         want = self._if_new(self._answer_at(row))
         if want:
             return row, want

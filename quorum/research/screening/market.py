@@ -37,7 +37,7 @@ class Action(NamedTuple):
     """As it applies to a book without a position."""
 
 
-class Market:
+class ScreenedBars:
     """Regular bars of instruments that share a calendar, with their corporate actions. Times are in ns.
 
     Attributes:
@@ -61,7 +61,7 @@ class Market:
         self._series = frames[0].series
         self._newest_bars: tuple[int, list[Bar]] = -1, []
 
-        self._lay_out(desk, Frame.joined(frames, desk.instruments))
+        self._lay_out(desk, Frame.joined(frames, desk.instrument_ids))
         self._find_opens()
         self._find_suspensions(book)
 
@@ -138,19 +138,19 @@ class Market:
             return
         if not isinstance(event, CorporateActionTaken):
             raise NeedsEngineError(f"the archive has events of the type {type(event).__name__}")
-        holding = desk.holdings.get(event.key)
-        if holding is None:
+        instrument = desk.instruments.get(event.key)
+        if instrument is None:
             return
 
-        k = holding.index
+        k = instrument.index
         row = int(self.times.searchsorted(event.observed_at, "right"))
         newest = self.newest_rows.item(row - 1, k) if row else 0
-        if row and self.has_bar[newest, k] and holding.market.priced_at != self.times[newest]:
-            holding.market.price = self._close.item(newest, k)
-            holding.market.priced_at = self.times.item(newest)
+        if row and self.has_bar[newest, k] and instrument.market.priced_at != self.times[newest]:
+            instrument.market.price = self._close.item(newest, k)
+            instrument.market.priced_at = self.times.item(newest)
         desk.now = event.observed_at
         with localcontext(CONTEXT):
-            applied = record_action(desk, holding, event)
+            applied = record_action(desk, instrument, event)
         if applied is None:
             return
 
@@ -159,9 +159,9 @@ class Market:
             self.actions_at_close[row - 1].append(Action(k, event, applied))
         else:
             self.actions_before[row].append(Action(k, event, applied))
-        if applied.action != "delisting" and holding.market.price:
+        if applied.action != "delisting" and instrument.market.price:
             until = self.newest_rows[:, k].searchsorted(newest, "right")
-            self.price[row:until, k] = holding.market.price
+            self.price[row:until, k] = instrument.market.price
 
     def gets_open(self, row: int, delay_ns: int) -> bool:
         """Return whether an order that arrives so long after the previous close fills at a row's open."""

@@ -15,10 +15,10 @@ from quorum.agents.policy.rejections import retry_bars
 from quorum.ledger.money import PRICE_DIGITS
 from quorum.ledger.position import sign
 from quorum.replay.exchange.costs import usual_overrun_pct
-from quorum.research.screening.account import ROUNDING, Account, Terms, Traded, after_split
+from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
-from quorum.research.screening.answers import Answers
-from quorum.research.screening.market import Action, Market
+from quorum.research.screening.answers import ScreenedAnswers
+from quorum.research.screening.market import Action, ScreenedBars
 from quorum.schemas.book.book import Book
 from quorum.series.define import Want
 
@@ -27,14 +27,14 @@ Level = tuple[float | None, float | None]
 NO_LEVEL: Level = None, None
 
 
-class OneInstrument(Account):
+class OneInstrument(ScreenedAccount):
     """Trades one instrument by a strategy's answers."""
 
-    def __init__(self, book: Book, market: Market, answers: Answers) -> None:
+    def __init__(self, book: Book, market: ScreenedBars, answers: ScreenedAnswers) -> None:
         """Start flat."""
         super().__init__(book, market)
         self._answers = answers
-        self._terms = Terms.of(book, book.instruments[0])
+        self._terms = TradingTerms.of(book, book.instruments[0])
         self._opens, self._highs, self._lows, self._closes, self._can_fill = market.lists
         self._max_share = min(book.risk.max_position_pct or inf, book.risk.max_exposure_pct or inf) / 100
         self._price = 0.0
@@ -64,7 +64,7 @@ class OneInstrument(Account):
         self._history = [(0, self.cash, 0.0)]
         """The row, the cash and the position after each booking."""
 
-    def run(self) -> Traded:
+    def run(self) -> ScreenResult:
         """Trade all bars. Raises NeedsEngineError, or what the strategy raises."""
         market = self.market
         count = len(market)

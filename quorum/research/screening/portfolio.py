@@ -13,9 +13,9 @@ from numpy.typing import NDArray
 
 from quorum.agents.policy.rejections import retry_bars
 from quorum.market.frame import Floats
-from quorum.research.screening.account import ROUNDING, Account, Terms, Traded, after_split
+from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
-from quorum.research.screening.market import Action, Market
+from quorum.research.screening.market import Action, ScreenedBars
 from quorum.research.screening.targets import Targets
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -26,15 +26,15 @@ MARGIN = 1 - 1e-9
 """Share of a limit from which the full engine must decide whether it binds."""
 
 
-class Portfolio(Account):
+class ScreenedPortfolio(ScreenedAccount):
     """Trades all instruments of a book towards a table of targets."""
 
-    def __init__(self, book: Book, market: Market, targets: Targets) -> None:
+    def __init__(self, book: Book, market: ScreenedBars, targets: Targets) -> None:
         """Start flat."""
         super().__init__(book, market)
         count = len(book.instruments)
         self._targets = targets
-        columns = np.array([Terms.of(book, each) for each in book.instruments]).T
+        columns = np.array([TradingTerms.of(book, each) for each in book.instruments]).T
         self._units, self._ticks, self._min_notional, self._buy_fee, self._sell_fee, self._lot_fee = columns[:6]
         self._full_lots, self._volume_lots = columns[-2:]
         self._price = np.zeros(count)
@@ -66,7 +66,7 @@ class Portfolio(Account):
         self._equity = np.empty(len(market))
         self._valued_until = 0
 
-    def run(self) -> Traded:
+    def run(self) -> ScreenResult:
         """Trade all rows. Raises NeedsEngineError."""
         market = self.market
         stated = dict(zip(self._targets.rows.tolist(), self._targets.sizes, strict=True))

@@ -12,19 +12,19 @@ from quorum.agents.desk import Desk
 from quorum.market.frame import Floats, Frame
 from quorum.replay.backtest import Data
 from quorum.research.screening import targets
-from quorum.research.screening.account import Traded
+from quorum.research.screening.account import ScreenResult
 from quorum.research.screening.allow_list import NeedsEngineError, trades_as_portfolio
-from quorum.research.screening.answers import Answers, ColumnAnswers, RuleAnswers
-from quorum.research.screening.market import Market
+from quorum.research.screening.answers import ColumnAnswers, RuleAnswers, ScreenedAnswers
+from quorum.research.screening.market import ScreenedBars
 from quorum.research.screening.one_instrument import OneInstrument
-from quorum.research.screening.portfolio import Portfolio
+from quorum.research.screening.portfolio import ScreenedPortfolio
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.series.portfolio import PortfolioDefinition
 from quorum.strategies.columns.answers import Answer
-from quorum.strategies.columns.rows import Table
-from quorum.strategies.host.columns import ALL, Columns
-from quorum.strategies.host.host import Host
+from quorum.strategies.columns.rows import StoredBars
+from quorum.strategies.host.columns import ALL, ColumnsCaller
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.published import require_series
 from quorum.strategies.host.strategy import StrategyHost
 from quorum.strategies.library import FOLLOWERS, built_in_name, followed_suffix
@@ -40,30 +40,30 @@ class Screen:
         """Take data that is in memory. Nothing is computed yet."""
         self._data = data
         self._frames = cast("Sequence[Frame]", data.frames)
-        self._market: tuple[bytes, Market | str] = b"", ""
-        self._tables: tuple[object, dict[int, Table]] = None, {}
+        self._market: tuple[bytes, ScreenedBars | str] = b"", ""
+        self._tables: tuple[object, dict[int, StoredBars]] = None, {}
 
-    def market_of(self, book: Book) -> Market:
+    def market_of(self, book: Book) -> ScreenedBars:
         """Return the tables of the market as a book sees them. Raises NeedsEngineError."""
         volumes = [each.has_volume for each in book.instruments]
         key = msgspec.json.encode((book.features.bar_s, book.mark_every_min, volumes))
         if key != self._market[0]:
             try:
-                self._market = key, Market(book, self._frames, self._data.inputs)
+                self._market = key, ScreenedBars(book, self._frames, self._data.inputs)
             except NeedsEngineError as error:
                 self._market = key, str(error)
         if isinstance(self._market[1], str):
             raise NeedsEngineError(self._market[1])
         return self._market[1]
 
-    def trade(self, book: Book) -> Traded:
+    def trade(self, book: Book) -> ScreenResult:
         """Screen a book that `check_allowed` accepts. Raises NeedsEngineError, or what its strategy raises."""
         market = self.market_of(book)
         if trades_as_portfolio(book):
-            return Portfolio(book, market, self._targets(book, market)).run()
+            return ScreenedPortfolio(book, market, self._targets(book, market)).run()
         return OneInstrument(book, market, self._answers(book, market)).run()
 
-    def _answers(self, book: Book, market: Market) -> Answers:
+    def _answers(self, book: Book, market: ScreenedBars) -> ScreenedAnswers:
         if _follows(book, "signal"):
             return ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
         host = self._host(book)
@@ -74,7 +74,7 @@ class Screen:
             self._data.past.warm_inputs(host.inputs)
         return RuleAnswers(book, market, host)
 
-    def _targets(self, book: Book, market: Market) -> targets.Targets:
+    def _targets(self, book: Book, market: ScreenedBars) -> targets.Targets:
         if _follows(book, "signal"):
             return targets.of_signals(book, market, _signal(book, market))
         if _follows(book, "weights"):
@@ -97,11 +97,11 @@ class Screen:
         """Load a book's strategy beside a desk that never trades."""
         desk = Desk(book)
         desk.series = self._frames[0].series
-        host = cast("StrategyHost", Host(desk).strategy)
+        host = cast("StrategyHost", CodeHost(desk).strategy)
         require_series(host.inputs.graph, host.inputs.read, self._frames[0])
         return host
 
-    def _columns(self, columns: Columns, market: Market) -> dict[int, Answer]:
+    def _columns(self, columns: ColumnsCaller, market: ScreenedBars) -> dict[int, Answer]:
         """Return a vectorized strategy's output by instrument, or for `ALL`, with a value or NaN for each row."""
         inputs = columns.inputs
         key = inputs.desk.book.strategy.code, inputs.graph.keys, inputs.bars_of_history, self._market[0]
@@ -122,7 +122,7 @@ def _follows(book: Book, kind: str) -> bool:
     return book.strategy.code is not None and built_in_name(book.strategy.code) == FOLLOWERS[kind]
 
 
-def _signal(book: Book, market: Market) -> Floats:
+def _signal(book: Book, market: ScreenedBars) -> Floats:
     return market.series(f"signal{_suffix(book)}")
 
 
@@ -130,7 +130,7 @@ def _suffix(book: Book) -> str:
     return followed_suffix(book.strategy.code) if book.strategy.code else ""
 
 
-def _by_row(answer: Answer, table: Table, market: Market, *, starts_with_latest: bool) -> Answer:
+def _by_row(answer: Answer, table: StoredBars, market: ScreenedBars, *, starts_with_latest: bool) -> Answer:
     """Move an answer from its table's rows to the market's. A portfolio starts with its latest weights from before."""
     places = table.times.searchsorted(market.starts)
     has_row = np.append(table.times, -1)[places] == market.starts

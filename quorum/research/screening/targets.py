@@ -9,7 +9,7 @@ import numpy as np
 from quorum.market.frame import Floats, Ints
 from quorum.market.periods import WEEK_S
 from quorum.research.screening.allow_list import NeedsEngineError
-from quorum.research.screening.market import Market
+from quorum.research.screening.market import ScreenedBars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.series.portfolio import ROUNDING
@@ -25,7 +25,7 @@ class Targets(NamedTuple):
     tolerance_pct: float = 0.0
 
 
-def of_signals(book: Book, market: Market, signals: Floats) -> Targets:
+def of_signals(book: Book, market: ScreenedBars, signals: Floats) -> Targets:
     """Return the changes of a signal for each instrument, each read when that instrument has a bar."""
     if not np.isin(np.nan_to_num(signals), (-1.0, 0.0, 1.0)).all():
         raise NeedsEngineError("strategy.rule asks for fractions of positions in several instruments")
@@ -38,7 +38,7 @@ def of_signals(book: Book, market: Market, signals: Floats) -> Targets:
     return Targets(rows, np.where(has_changed, sides, np.nan)[rows], are_weights=False)
 
 
-def of_published_weights(book: Book, market: Market, suffix: str, tolerance_pct: float) -> Targets:
+def of_published_weights(book: Book, market: ScreenedBars, suffix: str, tolerance_pct: float) -> Targets:
     """Return the rebalances of the library's `follow_weights`, which leaves out the instruments without recent bars."""
     counts = market.series(f"rebalance{suffix}").max(axis=1)
     rows = np.flatnonzero(np.diff(counts, prepend=0.0))

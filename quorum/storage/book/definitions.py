@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.archive.instruments.catalog import KEY, damaged, read_catalog
-from quorum.archive.instruments.definition import Definition, strongest, value_of
+from quorum.archive.instruments.definition import InstrumentDefinition, strongest, value_of
 from quorum.connectors.files.calendars import sessions_on
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
@@ -39,7 +39,7 @@ def with_definitions(data: dict[str, Any], folder: Path, replayed: str = "") -> 
         raise damaged(replayed or own) from None
 
 
-def defined(data: dict[str, Any], definitions: Mapping[str, Definition]) -> dict[str, Any]:
+def defined(data: dict[str, Any], definitions: Mapping[str, InstrumentDefinition]) -> dict[str, Any]:
     """Apply instrument definitions to a book's settings, and add trading days that the data has but its
     calendars lack.
     """
@@ -63,7 +63,7 @@ def _opened_on(days: set[str], calendar: str, own: object) -> object:
     return own | {"special_days": sessions_on(calendar, sorted(days)) | special}
 
 
-def definitions_in(archive: str) -> dict[str, Definition]:
+def definitions_in(archive: str) -> dict[str, InstrumentDefinition]:
     """Return the definitions in a folder or a bucket. A single file, or a folder that does not exist, has none."""
     if archive.startswith(S3_PREFIX):
         return _definitions(archive, ())
@@ -74,7 +74,7 @@ def definitions_in(archive: str) -> dict[str, Definition]:
 
 
 @lru_cache(4)
-def _definitions(archive: str, _version: tuple[int, ...]) -> dict[str, Definition]:
+def _definitions(archive: str, _version: tuple[int, ...]) -> dict[str, InstrumentDefinition]:
     """A sweep builds its book once for every combination."""
     return read_catalog(open_store(archive)).definitions
 
@@ -88,7 +88,7 @@ def _is_open(entry: object) -> bool:
     return isinstance(entry, dict) and "assumed" not in entry
 
 
-def _joined(first: Definition, second: Definition | None) -> Definition:
+def _joined(first: InstrumentDefinition, second: InstrumentDefinition | None) -> InstrumentDefinition:
     if second is None:
         return first
     facts = strongest(first.facts, second.facts)

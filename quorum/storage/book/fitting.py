@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from quorum.archive.instruments.definition import Definition, value_of
+from quorum.archive.instruments.definition import InstrumentDefinition, value_of
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, by_text_key, text_keys_of
@@ -23,7 +23,7 @@ from quorum.schemas.fields import MAX_INSTRUMENTS
 from quorum.storage.book.definitions import definitions_in
 
 if TYPE_CHECKING:
-    from quorum.archive.instruments.sample import Sample
+    from quorum.archive.instruments.sample import DataSample
 
 MAX_NAMED = 8
 """Maximum number of instruments listed in an error message."""
@@ -55,7 +55,7 @@ class Fitted(NamedTuple):
     """Replaces the `averages` that suit the bar length."""
     crash_move_pct: float | None = None
     """Replaces the default of `text.crash_move_pct`."""
-    definitions: Mapping[str, Definition] = {}
+    definitions: Mapping[str, InstrumentDefinition] = {}
     """The archive's definitions, which complete the entries."""
 
     @property
@@ -119,7 +119,7 @@ def _check_request(archive: str, instruments: Sequence[str]) -> None:
         )
 
 
-def _chosen(held: Mapping[str, Sample], requested: Sequence[str], where: str) -> list[str]:
+def _chosen(held: Mapping[str, DataSample], requested: Sequence[str], where: str) -> list[str]:
     """Return the requested instruments, or all. Raises BookError if the archive lacks one, or has too many."""
     if not held:
         raise BookError(f"{where}: contains no market data; import some with `quorum import bars`")
@@ -136,13 +136,13 @@ def _chosen(held: Mapping[str, Sample], requested: Sequence[str], where: str) ->
     return chosen
 
 
-def _home_currency(definitions: Sequence[Definition]) -> str:
+def _home_currency(definitions: Sequence[InstrumentDefinition]) -> str:
     """Return the most common currency, but dollars for a mix that includes them. An unknown one counts as dollars."""
     counts = Counter(each.currency or "USD" for each in definitions)
     return "USD" if len(counts) > 1 and "USD" in map(money_of, counts) else counts.most_common(1)[0][0]
 
 
-def _rates(chosen: Sequence[str], known: Mapping[str, Definition], home: str, where: str) -> list[str]:
+def _rates(chosen: Sequence[str], known: Mapping[str, InstrumentDefinition], home: str, where: str) -> list[str]:
     """Return the pairs that convert the instruments' currencies. Raises BookError if the archive lacks one."""
     keys = sorted(known, key=lambda key: value_of(known[key].facts, "kind") != "forex")
     pairs = {k: pair_of(key) for k, key in enumerate(keys) if value_of(known[key].facts, "kind") != "future"}
@@ -161,7 +161,7 @@ def _rates(chosen: Sequence[str], known: Mapping[str, Definition], home: str, wh
     return sorted(found)
 
 
-def _entry(key: str, definition: Definition, *, is_stored: bool, is_traded: bool) -> dict[str, Any]:
+def _entry(key: str, definition: InstrumentDefinition, *, is_stored: bool, is_traded: bool) -> dict[str, Any]:
     """Return an instrument's entry. It spells out a definition that the archive lacks, as a lake does.
 
     Whether spot is shorted is left to the book, except in a market that forbids even a sale on the same day.
@@ -177,7 +177,7 @@ def _entry(key: str, definition: Definition, *, is_stored: bool, is_traded: bool
     return entry | {"shortable": True, "leverage": 1 if _never_closes(definition) else FUTURES_LEVERAGE}
 
 
-def _cash(definition: Definition, currency: str) -> int:
+def _cash(definition: InstrumentDefinition, currency: str) -> int:
     """Return enough cash to trade an instrument: more than usual only if an order would not pay for two lots."""
     settings = definition.settings({})
     is_large = settings["kind"] == "future" and not _never_closes(definition)
@@ -188,17 +188,17 @@ def _cash(definition: Definition, currency: str) -> int:
     return int(10 ** math.ceil(math.log10(100 * lot)))
 
 
-def _never_closes(definition: Definition) -> bool:
+def _never_closes(definition: InstrumentDefinition) -> bool:
     return value_of(definition.facts, "time_zone") == "UTC"
 
 
-def _trades_daily(definition: Definition, sample: Sample | None) -> bool:
+def _trades_daily(definition: InstrumentDefinition, sample: DataSample | None) -> bool:
     """Return whether it trades seven days a week. Even a coin may not, if its prices are a broker's."""
     is_telling = sample is not None and sample.interval_ns <= DAY_S * NS_PER_S and len(sample.days) > 14  # noqa: PLR2004
     return sample.trades_on_weekends if sample and is_telling else _never_closes(definition)
 
 
-def _bar_ns(markets: Mapping[str, Sample], where: str) -> int:
+def _bar_ns(markets: Mapping[str, DataSample], where: str) -> int:
     """Return the length of the bars, in ns. Raises BookError if it differs between instruments."""
     first = {each.interval_ns: key for key, each in reversed(list(markets.items())) if each.interval_ns}
     if len(first) > 1:

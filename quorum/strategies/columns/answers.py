@@ -11,7 +11,7 @@ from quorum.display.formats import day, moment
 from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_S
 from quorum.strategies.columns.names import FLAGS, FRACTIONS, LEVELS, POSITIONS, TERMS, VECTORBT, meant_by
-from quorum.strategies.columns.rows import Table
+from quorum.strategies.columns.rows import StoredBars
 
 Answer = dict[str, Floats]
 """Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS`, `trail_price` and `size`. NaN states nothing."""
@@ -23,12 +23,12 @@ class ColumnsError(Exception):
     """A vectorized strategy has returned something unusable. The message is written to follow the strategy's name."""
 
 
-def label(table: Table, time: int) -> str:
+def label(table: StoredBars, time: int) -> str:
     """Format a bar's time, in seconds since 1970, for a message: as a date alone, or with its time in UTC."""
     return day(int(time) * NS_PER_S) if table.has_dates else f"{moment(int(time) * NS_PER_S)} UTC"
 
 
-def signal_of(returned: Any, table: Table) -> Answer:
+def signal_of(returned: Any, table: StoredBars) -> Answer:
     """Read a vectorized strategy's result as one instrument's positions, or its entry and exit flags.
 
     Raises ColumnsError.
@@ -106,7 +106,7 @@ def _named(returned: Any) -> dict[str, Any]:
     return {"position": named.popitem()[1]} if is_single else named
 
 
-def weights_of(returned: Any, table: Table, shown: Sequence[str]) -> Answer:
+def weights_of(returned: Any, table: StoredBars, shown: Sequence[str]) -> Answer:
     """Read a vectorized strategy's result as portfolio weights: an array per instrument, with a value per bar.
 
     In a row that has any weight, the missing ones are 0; a row without any is NaN. `shown` has the symbols in the order
@@ -161,7 +161,7 @@ def _time_columns(returned: Any) -> list[str]:
     return [name for name, kind in getattr(returned, "schema", {}).items() if kind.is_temporal()]
 
 
-def _times_of(returned: Any, table: Table) -> Ints | None:
+def _times_of(returned: Any, table: StoredBars) -> Ints | None:
     """Return the labels of a series or a frame in s, or None if its rows are only numbered."""
     if hasattr(index := getattr(returned, "index", None), "tz"):
         times = returned.index
@@ -176,7 +176,7 @@ def _times_of(returned: Any, table: Table) -> Ints | None:
     return np.asarray(times).astype("datetime64[s]").astype(np.int64)
 
 
-def _aligned(values: Floats, times: Ints | None, table: Table) -> Floats:
+def _aligned(values: Floats, times: Ints | None, table: StoredBars) -> Floats:
     """Return a value for each row of a table. A label on a closed day belongs to the bar before it."""
     shape = table.times.shape if times is None else times.shape
     if values.shape not in (shape, (*shape, 1)):

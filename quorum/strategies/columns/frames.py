@@ -12,7 +12,7 @@ import numpy as np
 from quorum.connectors.extras import install_command
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.definition import MISSING, ColumnsDefinition
-from quorum.strategies.columns.rows import Table
+from quorum.strategies.columns.rows import StoredBars
 
 
 class Arrays(dict[str, np.ndarray]):
@@ -38,10 +38,10 @@ def library_of(definition: ColumnsDefinition) -> Any:
         ) from None
 
 
-class Frames:
+class FrameBuilder:
     """Builds the data frames and columns that are passed to one call of a vectorized strategy."""
 
-    def __init__(self, definition: ColumnsDefinition, table: Table) -> None:
+    def __init__(self, definition: ColumnsDefinition, table: StoredBars) -> None:
         self._definition, self._table, self._library = definition, table, library_of(definition)
         self._shown = {name: n for n, (name, since) in enumerate(table.symbols.items()) if since <= table.times[-1]}
         self.symbols, self._index = list(self._shown), self._times()

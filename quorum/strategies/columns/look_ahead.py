@@ -12,14 +12,14 @@ import numpy as np
 
 from quorum.market.frame import Floats, Ints
 from quorum.strategies.columns.answers import Answer, ColumnsError, label
-from quorum.strategies.columns.rows import Table
+from quorum.strategies.columns.rows import StoredBars
 
 NOISE = 1e-6
 """A difference up to this, or up to this share of a larger value, is rounding. Models often compute in float32."""
 _GOLDEN = 0.6180339887498949
 
 
-class Difference(NamedTuple):
+class LookAhead(NamedTuple):
     """Evidence of look-ahead: a strategy's output that changes when the bars after row `last` are removed."""
 
     row: int
@@ -34,7 +34,7 @@ class Truncations:
     Its methods raise ColumnsError.
     """
 
-    def __init__(self, compute: Callable[[Table], Answer], table: Table, cuts: int) -> None:
+    def __init__(self, compute: Callable[[StoredBars], Answer], table: StoredBars, cuts: int) -> None:
         """Call the function on all rows. Raises whatever it raises."""
         self._compute, self._table, self._cuts = compute, table, cuts
         self.whole = compute(table)
@@ -93,7 +93,7 @@ class Truncations:
                     f" {found.value:.7g} with those; raise `history`"
                 )
 
-    def _first_among(self, rows: Iterable[int]) -> Difference | None:
+    def _first_among(self, rows: Iterable[int]) -> LookAhead | None:
         for last in rows:
             try:
                 answer = self._compute(self._table.cut(0, last + 1))
@@ -109,14 +109,14 @@ class Truncations:
                 return found
         return None
 
-    def _difference(self, answer: Answer, lo: int, last: int) -> Difference | None:
+    def _difference(self, answer: Answer, lo: int, last: int) -> LookAhead | None:
         """Return the earliest value of an answer for the rows from `lo` to `last` that is not the whole one's."""
         found, nothing = [], np.full(last + 1, np.nan)
         for name in self.whole | answer:
             whole, part = self.whole.get(name, nothing)[lo : last + 1], answer.get(name, nothing[lo:])
             if whole.tobytes() != part.tobytes():
                 rows = np.flatnonzero(self._differs(whole, part, lo))[:1].tolist()
-                found += [Difference(lo + row, name, part.item(row), last) for row in rows]
+                found += [LookAhead(lo + row, name, part.item(row), last) for row in rows]
         return min(found, default=None)
 
     def _differs(self, whole: Floats, part: Floats, lo: int) -> np.ndarray:
@@ -124,7 +124,7 @@ class Truncations:
         differs[idle] = np.abs(part[idle]) > NOISE
         return differs
 
-    def _stated(self, found: Difference) -> str:
+    def _stated(self, found: LookAhead) -> str:
         value = self.whole[found.name][found.row] if found.name in self.whole else np.nan
         name = f"weight of {found.name}" if found.name in self._table.symbols else found.name
         return f"its {name} for {self._label(found.row)} is {value:.7g}"

@@ -15,7 +15,7 @@ from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.schemas.zones import DAY_S
 from quorum.series.bars import TIME
 from quorum.series.dates import date_fields, trading_days
-from quorum.series.graph import OWN, Input
+from quorum.series.graph import OWN, NodeInput
 from quorum.series.streaming import Bars, Indicators
 from quorum.strategies.columns.definition import DATES, OHLC, PRICES, ColumnsDefinition
 
@@ -23,7 +23,7 @@ MAX_WARM_UP_BARS = 5_000
 _DIVIDENDS = "dividends"
 
 
-class Table(NamedTuple):
+class StoredBars(NamedTuple):
     """The bars of one instrument or of all, in order of time."""
 
     times: Ints
@@ -40,14 +40,14 @@ class Table(NamedTuple):
     dividends: dict[str, Floats]
     """For each column of prices with a dividend, in its shape: the factor that each row applies to all earlier ones."""
 
-    def cut(self, lo: int, hi: int) -> Table:
+    def cut(self, lo: int, hi: int) -> StoredBars:
         """Return the rows [lo, hi)."""
         columns, dates = ({name: x[lo:hi] for name, x in each.items()} for each in (self.columns, self.dates))
         dividends = {name: x[lo:hi] for name, x in self.dividends.items()}
         times = self.times[lo:hi]
         return self._replace(times=times, until=self.until[lo:hi], columns=columns, dates=dates, dividends=dividends)
 
-    def adjusted(self, real_row: int = -1) -> Table:
+    def adjusted(self, real_row: int = -1) -> StoredBars:
         """Return the table with its prices adjusted for its dividends, so that those of one row stay as they are."""
         columns = dict(self.columns)
         for name, factors in self.dividends.items():
@@ -62,7 +62,7 @@ class Table(NamedTuple):
         return sorted(rows - {0})
 
 
-class Rows:
+class BarStore:
     """Stores the bars that a vectorized strategy reads: a row of prices, time and series per instrument and bar."""
 
     def __init__(
@@ -70,7 +70,7 @@ class Rows:
         desk: Desk,
         definition: ColumnsDefinition,
         indicators: Indicators,
-        series: Mapping[str, Input],
+        series: Mapping[str, NodeInput],
         priced: Mapping[str, int],
     ) -> None:
         """`priced` has those `series` that are prices, each with the index of their instrument or `OWN`."""
@@ -123,7 +123,7 @@ class Rows:
             np.multiply.at(factors[:, n], times.searchsorted(noted[::2]), noted[1::2])
         return factors[:-1]
 
-    def _with_dividends(self, table: Table, instruments: Sequence[int]) -> Table:
+    def _with_dividends(self, table: StoredBars, instruments: Sequence[int]) -> StoredBars:
         """Return a table of these instruments with the dividends for each of its columns of prices."""
         own = self._factors(instruments, table.times)
         dividends = {}
@@ -138,7 +138,7 @@ class Rows:
         """Return how many rows an instrument lacks for the strategy's warm-up."""
         return max(self.definition.warm_up - len(self._numbers[k]) // len(self._keys), 0)
 
-    def end_like(self, other: Rows, k: int, count: int) -> bool:
+    def end_like(self, other: BarStore, k: int, count: int) -> bool:
         """Return whether an instrument's last two rows exactly equal the two before row `count` of `other`."""
         own, end = self._numbers[k][-2 * len(self._keys) :], count * len(self._keys)
         return bool(own) == bool(end) and own.tobytes() == other._numbers[k][end - len(own) : end].tobytes()
@@ -147,11 +147,11 @@ class Rows:
         """Return when an instrument's bars opened, in s."""
         return np.array(self._numbers[k][TIME :: len(self._keys)]).astype(np.int64)
 
-    def table(self, k: int, symbol: str) -> Table:
+    def table(self, k: int, symbol: str) -> StoredBars:
         """Return the stored bars of the instrument with index `k` as a table, under the name `symbol`."""
         return self._with_dividends(self._table(k, symbol), [k])
 
-    def _table(self, k: int, symbol: str) -> Table:
+    def _table(self, k: int, symbol: str) -> StoredBars:
         columns, times = dict(zip((*PRICES, "time", *self._series), self._columns(k), strict=True)), self.times(k)
         del columns["time"]
         length_s, days = period_of_bars(self._desk.bar_s), trading_days(self._desk.listed[k].calendar)
@@ -159,9 +159,9 @@ class Rows:
         until = times + length_s * (dates["days_to_next_session"].astype(np.int64) if length_s == DAY_S else 1)
         until = until if length_s % MONTH_S else first_dates(until + WEEK_S, MONTH_S)
         has_dates = length_s >= DAY_S and not (times % DAY_S).any()
-        return Table(times, _before_next(until, times), columns, dates, {symbol: -np.inf}, has_dates, {})
+        return StoredBars(times, _before_next(until, times), columns, dates, {symbol: -np.inf}, has_dates, {})
 
-    def panel(self, symbols: Sequence[str]) -> Table:
+    def panel(self, symbols: Sequence[str]) -> StoredBars:
         """Return the rows of all instruments side by side, in alphabetical order. A missing bar is NaN."""
         tables = {symbol: self._table(symbols.index(symbol), symbol) for symbol in sorted(symbols)}
         times = np.unique(np.concatenate([each.times for each in tables.values()]))
@@ -180,7 +180,7 @@ class Rows:
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
         is_hidden, has_dates = self._desk.book.has_members, all(each.has_dates for each in tables.values())
         since = {name: min(x.times[:1], default=np.inf) if is_hidden else -np.inf for name, x in tables.items()}
-        whole = Table(times, _before_next(until, times), columns, dates, since, has_dates, {})
+        whole = StoredBars(times, _before_next(until, times), columns, dates, since, has_dates, {})
         whole = self._with_dividends(whole, [symbols.index(symbol) for symbol in tables])
         return whole.cut(-(self.most or 0), len(times))
 

@@ -18,7 +18,7 @@ from warnings import catch_warnings
 
 import numpy as np
 
-from quorum.agents.desk import Holding
+from quorum.agents.desk import InstrumentState
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.trust import trusted_copy
@@ -27,20 +27,20 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.targets import Target
 from quorum.series.define import FLAT, LONG, SHORT, Bar, Want
-from quorum.series.graph import Input
+from quorum.series.graph import NodeInput
 from quorum.series.portfolio import Day, PortfolioDefinition
 from quorum.strategies.columns.answers import Answer, ColumnsError, carried, looks_like_signals, signal_of, weights_of
 from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
-from quorum.strategies.columns.frames import Frames, library_of
+from quorum.strategies.columns.frames import FrameBuilder, library_of
 from quorum.strategies.columns.look_ahead import NOISE, Truncations
 from quorum.strategies.columns.names import FLAGS, LEVELS, PRICE_LEVELS
-from quorum.strategies.columns.rows import Rows, Table
-from quorum.strategies.host.errors import AnswerError, as_book_error, locate
-from quorum.strategies.host.inputs import Inputs, SavedInputs
+from quorum.strategies.columns.rows import BarStore, StoredBars
+from quorum.strategies.host.errors import StrategyAnswerError, as_book_error, locate
+from quorum.strategies.host.inputs import SavedInputs, StrategyInputs
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.playback import Playback
-from quorum.strategies.host.portfolios import Portfolio
-from quorum.strategies.host.rules import ENDS_OF_A_TRADE, Rule
+from quorum.strategies.host.portfolios import PortfolioCaller
+from quorum.strategies.host.rules import ENDS_OF_A_TRADE, RuleCaller
 
 ALL = -1
 """Stands for an instrument's index where a function returns weights."""
@@ -51,24 +51,24 @@ SCALES_TRIED = 4
 class Foreseen(NamedTuple):
     """A vectorized strategy's signals for a whole backtest, computed in advance and tested for look-ahead."""
 
-    table: Table
+    table: StoredBars
     answer: Answer
-    rows: Rows
+    rows: BarStore
     row_at: dict[int, int]
     """By the time at which a bar opened."""
     counts: list[tuple[int, np.ndarray]]
     """Each instrument in the table, and how many bars it has had by each row."""
 
 
-class Columns:
+class ColumnsCaller:
     """Calls one book's vectorized (`@columns`) strategy with that book's bars and settings."""
 
-    def __init__(self, rows: Rows, inputs: Inputs, file: str) -> None:
+    def __init__(self, rows: BarStore, inputs: StrategyInputs, file: str) -> None:
         """Load its library and its files. Raises BookError or TypeError."""
         self.definition, self.rows, self.inputs, self.file = rows.definition, rows, inputs, file
         library_of(self.definition)
-        self.symbols = [*map(self.definition.spelling.get, inputs.desk.instruments, inputs.symbols)]
-        self._features = [name for name, each in inputs.arguments.items() if type(each) is Input]
+        self.symbols = [*map(self.definition.spelling.get, inputs.desk.instrument_ids, inputs.symbols)]
+        self._features = [name for name, each in inputs.arguments.items() if type(each) is NodeInput]
         self._given = {name: each for name, each in inputs.arguments.items() if name not in self._features}
         fitted = _loaded(self.definition, inputs.desk.book.strategy.code)
         self._given |= {"fitted": fitted} if "fitted" in self.definition.required else {}
@@ -96,40 +96,40 @@ class Columns:
                     if is_wide and looks_like_signals(answer):
                         self.doubted.add("weights")
         except ColumnsError as error:
-            raise AnswerError(f"{self.file}, on the bars{name}: {error}") from error.__cause__
+            raise StrategyAnswerError(f"{self.file}, on the bars{name}: {error}") from error.__cause__
         except (Exception, SystemExit) as error:
             locate(error, self.file, f"on the bars{name}")
             raise
 
-    def tables(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> dict[int, Table]:
+    def tables(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> dict[int, StoredBars]:
         """Return the bars that the function receives for a whole backtest, by instrument or for `ALL`."""
         rows = self._played(frames, actions)
         return {k: self._table(rows, k) for k in self._asked()}
 
-    def untested_answer(self, table: Table) -> Answer:
+    def untested_answer(self, table: StoredBars) -> Answer:
         """Return what `foresee` computes from a table, without the test for look-ahead. Raises the function's error."""
         return self._as_of_each_row(table, _standing(self._compute(table.adjusted())))
 
     def _asked(self) -> list[int]:
         if self.definition.weights:
             return [ALL]
-        return [each.index for each in self.inputs.desk.listed if each.instrument.traded and each.lead is each]
+        return [each.index for each in self.inputs.desk.listed if each.spec.traded and each.lead is each]
 
-    def _played(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> Rows:
+    def _played(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> BarStore:
         """Return the rows so far, and those that this data will add."""
         desk = self.inputs.desk
         playback = Playback(desk.book, self.inputs.parameters)
         playback.inputs.restore(unpack(pack(self.inputs.saved()), SavedInputs))
         for own, other in zip(desk.listed, playback.desk.listed, strict=True):
             other.market.forming, other.market.source = copy(own.market.forming), own.market.source
-        rows = cast("Rows", playback.inputs.rows)
+        rows = cast("BarStore", playback.inputs.rows)
         rows.most = None
         deque(playback.play(frames, actions), 0)
         if (due := playback.inputs.moments.due) < NEVER:
             deque(playback.wait_until(due + 1), 0)
         return rows
 
-    def _tested(self, table: Table, cuts: int) -> Answer:
+    def _tested(self, table: StoredBars, cuts: int) -> Answer:
         truncations = Truncations(self._compute, table, cuts)
         with catch_warnings(action="ignore"):  # libraries warn of short frames, which the user has not passed
             truncations.check()
@@ -142,7 +142,7 @@ class Columns:
                     self.doubted.add("history")
         return truncations.whole
 
-    def _as_of_each_row(self, table: Table, whole: Answer) -> Answer:
+    def _as_of_each_row(self, table: StoredBars, whole: Answer) -> Answer:
         """Return each row's answer on the prices as they were adjusted on its day. `whole` knows all dividends."""
         ex_rows = table.ex_rows()
         if not ex_rows:
@@ -185,9 +185,9 @@ class Columns:
         try:
             return _standing(self._compute(table.adjusted())), table.times, len(table.times) - 1
         except ColumnsError as error:
-            raise AnswerError(str(error)) from None
+            raise StrategyAnswerError(str(error)) from None
 
-    def _table(self, rows: Rows, k: int) -> Table:
+    def _table(self, rows: BarStore, k: int) -> StoredBars:
         """Return the function's bars. Those of one instrument begin when its features have values, as in training."""
         if k == ALL:
             return rows.panel(self.symbols)
@@ -195,12 +195,12 @@ class Columns:
         firsts = (np.append(np.isnan(table.columns[name]), False).argmin() for name in self._features)
         return table.cut(int(max(firsts, default=0)), len(table.times))
 
-    def _compute(self, table: Table) -> Answer:
+    def _compute(self, table: StoredBars) -> Answer:
         definition = self.definition
         if len(table.times) < definition.warm_up:
             names = table.symbols if definition.weights else ["position"]
             return {name: np.full(len(table.times), np.nan) for name in names}
-        frames, arguments = Frames(definition, table), dict(self._given)
+        frames, arguments = FrameBuilder(definition, table), dict(self._given)
         for name in (*self._features, *definition.required):
             if name not in arguments:
                 arguments[name] = frames.symbols[0] if name == "symbol" else frames.column(name)
@@ -229,11 +229,11 @@ def _standing(answer: Answer) -> Answer:
     return answer | {"position": carried(answer["position"])} if "position" in answer else answer
 
 
-class SignalRule(Rule):
+class SignalRule(RuleCaller):
     """A rule that trades one instrument by the signal of a vectorized strategy."""
 
-    def __init__(self, holding: Holding, columns: Columns) -> None:
-        super().__init__(holding, columns.definition, self._wanted, columns.inputs, columns.file)
+    def __init__(self, instrument: InstrumentState, columns: ColumnsCaller) -> None:
+        super().__init__(instrument, columns.definition, self._wanted, columns.inputs, columns.file)
         self._columns, self._has_used_close = columns, False
 
     def answer(self, bar: Bar, now: int) -> Target | None:
@@ -291,14 +291,14 @@ def after_flags(last: float, *flags: bool) -> float | None:
     return SHORT if shorts and not (covers or enters) else FLAT
 
 
-class WeightsPortfolio(Portfolio):
+class WeightsPortfolio(PortfolioCaller):
     """A portfolio that rebalances at each bar for which a vectorized strategy gives weights.
 
     It starts with the latest ones.
     """
 
-    def __init__(self, columns: Columns) -> None:
-        ids = dict(zip(columns.symbols, columns.inputs.desk.instruments, strict=True))
+    def __init__(self, columns: ColumnsCaller) -> None:
+        ids = dict(zip(columns.symbols, columns.inputs.desk.instrument_ids, strict=True))
 
         def weights(day: Day) -> dict[str, float] | None:
             answer, times, newest = columns.answer(ALL, self.schedule.newest)
@@ -315,7 +315,7 @@ class WeightsPortfolio(Portfolio):
         self._answered = self.schedule.newest if self.schedule.periods_left > 0 else -inf
         return super().answer(closed)
 
-    def _arguments(self, members: list[Holding]) -> list[object]:
+    def _arguments(self, members: list[InstrumentState]) -> list[object]:
         return []
 
 

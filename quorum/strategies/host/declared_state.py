@@ -22,7 +22,7 @@ from typing import Any
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.trust import trust_folder
 from quorum.schemas.errors import BookError
-from quorum.series.graph import Input, is_record
+from quorum.series.graph import NodeInput, is_record
 from quorum.strategies.host.errors import USER_MODULE
 from quorum.strategies.host.history import Histories
 
@@ -35,7 +35,7 @@ def declared(arguments: Mapping[str, object]) -> dict[str, Any]:
     """Return the parameters of a strategy that hold its state: those whose default is a named tuple or a mutable
     object.
     """
-    own = {name: each for name, each in arguments.items() if not isinstance(each, Input | Histories)}
+    own = {name: each for name, each in arguments.items() if not isinstance(each, NodeInput | Histories)}
     if sum(map(is_record, own.values())) > 1:
         raise TypeError("it has two named tuples as parameters; keep all that state in one")
     return {name: x for name, x in own.items() if is_record(x) or not (isinstance(x, _CONSTANT) or isroutine(x))}

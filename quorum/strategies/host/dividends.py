@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from quorum.series.graph import OWN, Input, Node
+from quorum.series.graph import OWN, Node, NodeInput
 from quorum.series.streaming import Indicators, filled
 from quorum.strategies.columns.definition import OHLC
 
@@ -29,7 +29,7 @@ _PRICE_FIELDS = {
 """The fields that are prices, for the indicators that also have other fields."""
 
 
-class Dividend(NamedTuple):
+class PendingDividend(NamedTuple):
     """A dividend that waits for the first bar with a price from after it."""
 
     factor: float
@@ -54,7 +54,7 @@ def price_nodes(nodes: list[Node]) -> dict[int, int]:
     return owners
 
 
-def owner_of(series: Input, owners: dict[int, int]) -> int:
+def owner_of(series: NodeInput, owners: dict[int, int]) -> int:
     """Return the index of the instrument whose prices a series holds, or `OWN`. `owners` is from `price_nodes`."""
     owner = owners[series.node]
     return series.instrument if owner == OWN else owner
@@ -68,11 +68,11 @@ def _keeps_unit(node: Node, nodes: list[Node]) -> bool:
     if node.kind != "indicator":
         return node.kind in ("window", "seed", "average")
     if node.name in ("_add", "_subtract"):
-        return all(type(each) is Input for each in node.arguments)
+        return all(type(each) is NodeInput for each in node.arguments)
     if node.name == "_multiply":
         return len(node.inputs) == 1
     if node.name == "_divide":
-        return type(node.arguments[1]) is not Input
+        return type(node.arguments[1]) is not NodeInput
     return node.name in _OF_PRICES
 
 
@@ -90,9 +90,9 @@ def adjust_indicators(indicators: Indicators, owners: dict[int, int], k: int, fa
     values = indicators.values
     for n, owner in owners.items():
         if owner == OWN:
-            slots = [indicators.slot(Input(n), k)]
+            slots = [indicators.slot(NodeInput(n), k)]
         elif owner == k:  # such as `sma(20, close.of("SPY"))`, of which each instrument has a copy
-            slots = indicators.slots(Input(n))
+            slots = indicators.slots(NodeInput(n))
         else:
             continue
         for slot in slots:

@@ -18,7 +18,7 @@ USER_MODULE = "quorum_strategy_"
 SHORTEST_SECRET = 8
 
 
-class AnswerError(QuorumError):
+class StrategyAnswerError(QuorumError):
     """A strategy or a risk file has returned something that it may not."""
 
     exit_code = StoppedError.exit_code
@@ -78,8 +78,8 @@ def locate(error: BaseException, file: str, when: str) -> None:
     Raises AnswerError in place of a SystemExit, which would end the host as if all were well.
     """
     if isinstance(error, SystemExit):
-        raise AnswerError(f"{file}, {when}: {described(error)}; return an answer instead of exiting") from error
-    if isinstance(error, AnswerError):
+        raise StrategyAnswerError(f"{file}, {when}: {described(error)}; return an answer instead of exiting") from error
+    if isinstance(error, StrategyAnswerError):
         error.args = (f"{file}, {when}: {error}",)
     else:
         error.add_note(f"{file} failed {when}.")

@@ -34,7 +34,7 @@ from quorum.schemas.events.targets import (
 )
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host.errors import for_topic
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import Load
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.statements import Statements
@@ -54,7 +54,7 @@ class _State(msgspec.Struct):
     has_risk_file_failed: bool = False
 
 
-class Follower:
+class StrategyFollower:
     """Runs a live book's strategy and risk file, against a copy of the book's state that it builds from the journal."""
 
     def __init__(
@@ -70,9 +70,9 @@ class Follower:
         settings runs, and returns why it must not.
         """
         self.running, self.seq = RunningBook(name, book), 0
-        self.host: Host | None = None
+        self.host: CodeHost | None = None
         """None while the book has no settings, or its code cannot be loaded."""
-        self._earlier: Host | None = None
+        self._earlier: CodeHost | None = None
         """The host before, until new code has loaded and taken over from it."""
         self._load, self._objection = load or live(book.code if book else ()), objection
         self._state = _State()
@@ -152,10 +152,10 @@ class Follower:
         elif not is_market_data:
             self._follow_input(desk, entry, events)
         elif desk.closed_bars:
-            holding = desk.holdings[entry.key]
-            self._closed += [(holding, bar) for bar in desk.closed_bars]
+            instrument = desk.instruments[entry.key]
+            self._closed += [(instrument, bar) for bar in desk.closed_bars]
             # The host waits for the other bars of a live feed. Archived bars are grouped by their time.
-            if holding.market.bar_delay or holding.market.forming or len(self._closed) >= len(desk.listed):
+            if instrument.market.bar_delay or instrument.market.forming or len(self._closed) >= len(desk.listed):
                 self._ask(desk)
         if self.host and self.host.due <= desk.now and not self._closed:
             self._ask(desk)
@@ -212,7 +212,7 @@ class Follower:
         self.host = None
         try:
             if not (problem := self._objection(desk.book)):
-                self.host = before.continued(desk) if before else Host(desk, self._load)
+                self.host = before.continued(desk) if before else CodeHost(desk, self._load)
                 self._earlier = None
                 return
         except Exception as error:  # noqa: BLE001 - whatever the file raises
@@ -228,7 +228,7 @@ class Follower:
             self._fail(desk, error)
         self._owe_answer(desk)
 
-    def _pass_on(self, desk: Desk, host: Host, entry: Event, events: Sequence[Event]) -> None:
+    def _pass_on(self, desk: Desk, host: CodeHost, entry: Event, events: Sequence[Event]) -> None:
         """Show an entry to the strategy, and to the risk file, which runs as its answers are read."""
         fail = self._fail
         try:

@@ -19,7 +19,7 @@ from quorum.strategies.host.risk_file import RiskFile, Watched
 from quorum.strategies.host.strategy import Journal, SavedStrategy, StrategyHost
 
 
-class Host:
+class CodeHost:
     """Runs a book's strategy and risk file. A backtest or a live strategy worker calls it as events are processed."""
 
     def __init__(self, desk: Desk, load: Load = load_file, strategy: Definition | None = None) -> None:
@@ -62,9 +62,7 @@ class Host:
 
     def bars_needed(self) -> dict[str, int]:
         """Return about how many bars each member of the universe needs until the strategy's indicators have values."""
-        members = [
-            each for each in self._desk.listed if each.instrument.is_member(self._desk.now) and not is_delisted(each)
-        ]
+        members = [each for each in self._desk.listed if each.spec.is_member(self._desk.now) and not is_delisted(each)]
         inputs = self.strategy.inputs if self.strategy else None
         if inputs is None or all(inputs.is_warm(each.index) for each in members):
             return {each.name: 0 for each in members}
@@ -85,9 +83,9 @@ class Host:
         if self.risk_file and watched:
             self.risk_file.state = watched
 
-    def continued(self, desk: Desk) -> Host:
+    def continued(self, desk: Desk) -> CodeHost:
         """Return a host for the book's new settings, with the state that still applies. Raises BookError."""
-        host = Host(desk, self._load)
+        host = CodeHost(desk, self._load)
         if host.strategy and self.strategy:
             with as_book_error(host._file):
                 host.strategy.continue_from(self.strategy)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import tone
@@ -30,16 +30,16 @@ from quorum.series.dates import BarMaker, candle_of
 from quorum.series.define import Bar, Definition, Position, Series, across
 from quorum.series.define import series as published_series
 from quorum.series.dividends import Reinvested
-from quorum.series.graph import ALL, OWN, Graph, Input
+from quorum.series.graph import ALL, OWN, Graph, NodeInput
 from quorum.series.parameters import with_settings
 from quorum.series.streaming import Bars, Indicators
 from quorum.series.warmup import bars_until_warm
 from quorum.strategies.columns.definition import ColumnsDefinition
-from quorum.strategies.columns.rows import Rows
-from quorum.strategies.host.dividends import Dividend, adjust_indicators, owner_of, price_nodes
+from quorum.strategies.columns.rows import BarStore
+from quorum.strategies.host.dividends import PendingDividend, adjust_indicators, owner_of, price_nodes
 from quorum.strategies.host.history import Histories, history
 from quorum.strategies.host.moments import Closed, Moments, Waiting
-from quorum.strategies.host.published import Published
+from quorum.strategies.host.published import LatestReadings
 
 
 class Parameters(NamedTuple):
@@ -77,7 +77,7 @@ class Learned(Struct, array_like=True):
     history: dict[int, bytes] = {}
     rows: dict[str, bytes] = {}
     """Those of a strategy over columns, by column."""
-    dividend: Dividend | None = None
+    dividend: PendingDividend | None = None
 
 
 class SavedInputs(Struct):
@@ -89,7 +89,7 @@ class SavedInputs(Struct):
     dividends: list[tuple[str, float, int]]
 
 
-class Inputs:
+class StrategyInputs:
     """Keeps one strategy's indicators, history and external series up to date as bars close.
 
     The caller takes complete periods from `periods`, and passes them through `rounds` and then `update`.
@@ -97,14 +97,14 @@ class Inputs:
 
     def __init__(self, desk: Desk, parameters: Parameters) -> None:
         """Raise TypeError or ValueError if the parameters do not fit the book, or what a formula raises."""
-        self.desk, self.parameters, names = desk, parameters, desk.instruments
+        self.desk, self.parameters, names = desk, parameters, desk.instrument_ids
         bases = Counter(map(base_of, names))
         self.symbols = [base_of(name) if bases[base_of(name)] == 1 else name for name in names]
         self.graph = graph = Graph(names, desk.bar_s)
         self.timeframe = graph.timeframe(parameters.every_s)
         """That of the bars on which the strategy answers."""
         self.arguments = {name: self._argument(name, value) for name, value in parameters.values.items()}
-        self.read = [each for each in self.arguments.values() if type(each) is Input]
+        self.read = [each for each in self.arguments.values() if type(each) is NodeInput]
         self.histories = [each for each in self.arguments.values() if isinstance(each, Histories)]
         if parameters.role != "rule" and graph.reads("position"):
             raise TypeError("only a @rule can read `position`")
@@ -115,25 +115,25 @@ class Inputs:
         compared += [each for node in graph.nodes for each in node.inputs]
         self.is_aligned = any(each.instrument != OWN for each in compared)
         """Whether series of several instruments are compared. A missing bar then repeats the last close."""
-        self._given = [(Input(n), x) for n, x in enumerate(graph.nodes) if x.kind in ("tone", "published", "position")]
+        self._given = [
+            (NodeInput(n), x) for n, x in enumerate(graph.nodes) if x.kind in ("tone", "published", "position")
+        ]
         maker_of = cache(BarMaker)
         self._makers = [[maker_of(x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
-        self.indicators, self.published = Indicators(graph), Published(desk, graph.series)
+        self.indicators, self.published = Indicators(graph), LatestReadings(desk, graph.series)
         self._price_nodes = price_nodes(graph.nodes)
         priced = {name: owner_of(x, self._price_nodes) for name, x in columns.items() if x.node in self._price_nodes}
-        self.rows = Rows(desk, parameters.columns, self.indicators, columns, priced) if parameters.columns else None
-        self.moments = Moments(
-            desk, (x for x in desk.listed if self.is_aligned or (is_portfolio and x.instrument.traded))
-        )
+        self.rows = BarStore(desk, parameters.columns, self.indicators, columns, priced) if parameters.columns else None
+        self.moments = Moments(desk, (x for x in desk.listed if self.is_aligned or (is_portfolio and x.spec.traded)))
         self.shares = [1.0] * len(names)
         """By instrument, how many shares one has become."""
         self._last: list[Candle | None] = [None] * len(names)
         self._forming: list[dict[int, Candle | None]] = [{} for _ in names]
         self._dividends: list[tuple[str, float, int]] = []
         """Instrument and amount of those that have come after a bar which is still waiting, and that bar's start."""
-        self._due: dict[int, Dividend] = {}
+        self._due: dict[int, PendingDividend] = {}
         """By instrument, the dividend for which the earlier prices are not yet adjusted."""
         self._estimate: tuple[object, list[int]] | None = None
         """What `bars_needed` was last estimated from, and the result. A live book asks at every bar."""
@@ -149,17 +149,17 @@ class Inputs:
             return self.graph.argument(name, value, self.timeframe)
         inner = value.arguments[0] if isinstance(value, Series) and value.definition is across else value
         found = self.graph.argument(name, inner, 0)
-        if not isinstance(found, Input) or (found.instrument == OWN) == (inner is value):
+        if not isinstance(found, NodeInput) or (found.instrument == OWN) == (inner is value):
             raise TypeError(f'`{name}` must choose its instruments once: `across(roc(20))` or `roc(20).of("SPY")`')
         return found if inner is value else found._replace(instrument=ALL)
 
-    def _columns(self, definition: ColumnsDefinition) -> dict[str, Input]:
+    def _columns(self, definition: ColumnsDefinition) -> dict[str, NodeInput]:
         """Return the series that a strategy over columns reads besides the prices."""
         if self.graph.reads("tone") or self.histories:
             raise TypeError("a strategy over columns cannot read `sentiment`, `texts` or `history`; write a @rule")
         graph = self.graph
         found = {x: graph.number(x, published_series(x, graph.series.get(x)), 0) for x in definition.series}
-        return found | {name: each for name, each in self.arguments.items() if type(each) is Input}
+        return found | {name: each for name, each in self.arguments.items() if type(each) is NodeInput}
 
     def is_warm(self, k: int) -> bool:
         """Return whether the instrument with index `k` has had enough bars for the strategy to be called."""
@@ -184,10 +184,10 @@ class Inputs:
         bars = max([each.most or 0 for each in self.histories], default=self.rows.wanted if self.rows else 0)
         return bars * self.graph.timeframes[self.timeframe] // self.desk.bar_s
 
-    def priced_at(self, holding: Holding) -> int:
+    def priced_at(self, instrument: InstrumentState) -> int:
         """Return the time of an instrument's last price in ns, or else the end of its last warm-up bar, or else 0."""
-        last = self._last[holding.index]
-        return holding.market.priced_at or (last.end * NS_PER_S if last else 0)
+        last = self._last[instrument.index]
+        return instrument.market.priced_at or (last.end * NS_PER_S if last else 0)
 
     # Bars
 
@@ -211,8 +211,8 @@ class Inputs:
             closed = self._of_universe(closed)
         overdue: Bars = []
         bars: Bars = []
-        for holding, bar in closed:
-            k = holding.index
+        for instrument, bar in closed:
+            k = instrument.index
             last, seen = self._last[k], bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
             if last and seen.start <= last.start:  # history has brought it, or it is so late that it was filled in
                 self._last[k] = seen if seen.start == last.start else last
@@ -222,7 +222,7 @@ class Inputs:
                 self._adjust_past(k, seen)
             bars.append((0, k, self._makers[0][k].make(seen, k)))
             if len(self._makers) > 1:
-                self._extend_longer(holding, seen, overdue, bars)
+                self._extend_longer(instrument, seen, overdue, bars)
         return (overdue, bars) if overdue else (bars,) if bars else ()
 
     @property
@@ -231,7 +231,7 @@ class Inputs:
         if self._follows_members or self._dividends or len(self._makers) > 1 or self.moments.due < NEVER:
             return False
         pairs = zip(self._last, self.desk.listed, strict=True)
-        return all(last and last.end == holding.market.closed_until for last, holding in pairs)
+        return all(last and last.end == instrument.market.closed_until for last, instrument in pairs)
 
     @property
     def have_actions(self) -> bool:
@@ -259,23 +259,23 @@ class Inputs:
     def _of_universe(self, closed: Closed) -> Closed:
         """Note who is a member. If series are aligned, fill in the bars of members and of those that have just left."""
         period, bars, is_member = closed[0][1], dict(closed), self.indicators.is_member
-        for k, (holding, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
+        for k, (instrument, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
             was_member = is_member[k]
             if self._follows_members:
-                is_member[k] = holding.instrument.is_member(period.start * NS_PER_S) and not is_delisted(holding)
-            is_missing = self.is_aligned and holding not in bars and (was_member or is_member[k])
-            if is_missing and (forming := holding.market.forming) and forming.start == period.start:
-                bars[holding] = copy(forming)  # no later tick has closed it yet
+                is_member[k] = instrument.spec.is_member(period.start * NS_PER_S) and not is_delisted(instrument)
+            is_missing = self.is_aligned and instrument not in bars and (was_member or is_member[k])
+            if is_missing and (forming := instrument.market.forming) and forming.start == period.start:
+                bars[instrument] = copy(forming)  # no later tick has closed it yet
             elif is_missing and last and last.end <= period.start:
                 price = last.close / self.shares[k]
-                bars[holding] = Candle(period.start, period.end, price, price, price, price, 0.0)
+                bars[instrument] = Candle(period.start, period.end, price, price, price, price, 0.0)
         return list(bars.items())
 
-    def _extend_longer(self, holding: Holding, part: Candle, overdue: Bars, bars: Bars) -> None:
-        k, forming = holding.index, self._forming[holding.index]
+    def _extend_longer(self, instrument: InstrumentState, part: Candle, overdue: Bars, bars: Bars) -> None:
+        k, forming = instrument.index, self._forming[instrument.index]
         for timeframe, length_s in enumerate(self.graph.timeframes[1:], 1):
             longer: list[Candle] = []
-            forming[length_s] = extend(forming.get(length_s), part, holding.calendar, length_s, longer)
+            forming[length_s] = extend(forming.get(length_s), part, instrument.calendar, length_s, longer)
             for bar in longer:
                 (overdue if bar.end <= part.start else bars).append(
                     (timeframe, k, self._makers[timeframe][k].make(bar, k))
@@ -291,31 +291,31 @@ class Inputs:
         if self.rows:
             self.rows.append(bars)
 
-    def _give(self, timeframe: int, holding: Holding, bar: Bar) -> None:
+    def _give(self, timeframe: int, instrument: InstrumentState, bar: Bar) -> None:
         """Write what does not follow from the bars alone."""
-        values, k = self.indicators.values, holding.index
+        values, k = self.indicators.values, instrument.index
         for series, node in self._given:
             if node.timeframe == timeframe:
                 slot = self.indicators.slot(series, k)
                 if node.kind == "position":
-                    values[slot] = self._position(holding.trading, self.shares[k], values[slot], bar)
+                    values[slot] = self._position(instrument.trading, self.shares[k], values[slot], bar)
                 elif node.kind == "tone":
-                    values[slot] = float(tone(self.desk, holding.name)[node.name == "sentiment"])
+                    values[slot] = float(tone(self.desk, instrument.name)[node.name == "sentiment"])
                 else:
-                    values[slot] = self.published.value(node.name, holding)
+                    values[slot] = self.published.value(node.name, instrument)
         for each in self.histories if timeframe == self.timeframe else ():
             if self.indicators.is_member[k] or self.symbols[k] in each:  # never a future member
                 each.of(self.symbols[k]).append(bar)
 
-    def _position(self, holding: Holding, shares: float, before: Position, bar: Bar) -> Position:
+    def _position(self, instrument: InstrumentState, shares: float, before: Position, bar: Bar) -> Position:
         """Value a position at a bar's close. Of a bar that began before its first fill, only the close counts."""
-        if (trade := holding.trade) is None:
+        if (trade := instrument.trade) is None:
             return Position()
         with localcontext(CONTEXT):
-            quantity, entry = map(float, trade.rolled or (holding.held(trade.side), holding.entry_price()))
-        side, entry, age = float(trade.side), entry * shares, holding.clock.age
+            quantity, entry = map(float, trade.rolled or (instrument.held(trade.side), instrument.entry_price()))
+        side, entry, age = float(trade.side), entry * shares, instrument.clock.age
         opened = float(age(0, trade.opened_at) // NS_PER_MIN)
-        minutes = max(age(0, holding.market.priced_at) // NS_PER_MIN - opened, 0.0)
+        minutes = max(age(0, instrument.market.priced_at) // NS_PER_MIN - opened, 0.0)
         peak, bars = (before.peak, before.bars) if (before.side, before.opened) == (side, opened) else (entry, 0.0)
         best = bar.close if 60 * minutes < self.desk.bar_s else bar.high if side > 0.0 else bar.low
         peak = best if side * (best - peak) > 0.0 else peak
@@ -327,27 +327,27 @@ class Inputs:
 
     def follow_action(self, taken: CorporateActionTaken, action: CorporateActionApplied) -> None:
         """Adjust the inputs for a split or a dividend, including bars that still wait for other markets' bars."""
-        holding = self.desk.holdings[action.instrument]
+        instrument = self.desk.instruments[action.instrument]
         if action.action == "split":
-            self.shares[holding.index] *= action.new_shares / action.old_shares
-            self.moments.restate(holding, action.old_shares / action.new_shares)
+            self.shares[instrument.index] *= action.new_shares / action.old_shares
+            self.moments.restate(instrument, action.old_shares / action.new_shares)
         elif action.action == "delisting":
             self._follows_members = True
-        elif waiting := self.moments.newest(holding):
-            self._dividends.append((holding.name, taken.per_share * self.shares[holding.index], waiting.start))
+        elif waiting := self.moments.newest(instrument):
+            self._dividends.append((instrument.name, taken.per_share * self.shares[instrument.index], waiting.start))
         else:
-            self._reinvest(holding.name, taken.per_share * self.shares[holding.index])
+            self._reinvest(instrument.name, taken.per_share * self.shares[instrument.index])
 
     def _reinvest(self, instrument: str, amount: float) -> None:
         """Reinvest a dividend at the last price less the dividend, as Yahoo and LEAN do."""
-        holding, values = self.desk.holdings[instrument], self.indicators.values
+        holding, values = self.desk.instruments[instrument], self.indicators.values
         k, forming = holding.index, holding.market.forming
         last = forming.of_shares(self.shares[k]) if forming else self._last[k]
         if not last or amount >= last.close:
             return
         volume = last.volume if forming else 0.0
         earlier = self._due[k].factor if k in self._due else 1.0
-        self._due[k] = Dividend(earlier * (last.close - amount) / last.close, last.close, volume)
+        self._due[k] = PendingDividend(earlier * (last.close - amount) / last.close, last.close, volume)
 
         if dividends := self.graph.dividends:
             before = values[slot := self.indicators.slot(dividends, k)]
@@ -409,7 +409,7 @@ class Inputs:
 
     def restore(self, saved: SavedInputs) -> None:
         """Continue from a state. If that was saved under other settings, take what still applies."""
-        holdings, has_same_bars = self.desk.holdings, saved.bar_s == self.desk.bar_s
+        holdings, has_same_bars = self.desk.instruments, saved.bar_s == self.desk.bar_s
         self._estimate = None
         self._follows_members |= any(map(is_delisted, self.desk.listed))
         for name, each in saved.instruments.items():

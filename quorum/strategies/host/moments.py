@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle
 from quorum.market.calendar import Calendar
@@ -23,7 +23,7 @@ BEFORE_OPEN_NS = 30 * NS_PER_MIN
 """How long before the open a daily bar is given up. That leaves time for votes and for the opening auction."""
 MAX_MISSED = 3
 """Periods that a live feed may miss in a row. After that, nobody waits for it until it sends a bar again."""
-Closed = list[tuple[Holding, Candle]]
+Closed = list[tuple[InstrumentState, Candle]]
 
 
 def closed_of(desk: Desk, bars: Bars) -> Closed:
@@ -44,15 +44,15 @@ class Waiting(Struct):
 class Moments:
     """Collects the closed bars of all instruments, and passes those of one period to the strategy together."""
 
-    def __init__(self, desk: Desk, compared: Iterable[Holding]) -> None:
+    def __init__(self, desk: Desk, compared: Iterable[InstrumentState]) -> None:
         """The `compared` instruments are awaited even if their markets close later, or their feeds are slower."""
         self._desk, self._compared = desk, set(compared)
         self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
-        self.bars: dict[Holding, Candle] = {}
+        self.bars: dict[InstrumentState, Candle] = {}
         """Those that wait for the others of their period."""
         self._later: Closed = []
         """Those of later periods, in order."""
-        self._awaited: dict[Holding, int] = {}
+        self._awaited: dict[InstrumentState, int] = {}
         """Until when each missing bar is awaited."""
         self._missed = dict.fromkeys(desk.listed, 0)
         self._start = 0
@@ -65,13 +65,13 @@ class Moments:
             self.note_whole_period(closed[0][1].start)
             yield closed
             return
-        for holding, bar in sorted(closed, key=_start_of):
-            if self._compared and (self._later or (self._awaited and holding.market.bar_delay)):
-                self._sort_in(holding, bar, now)
+        for instrument, bar in sorted(closed, key=_start_of):
+            if self._compared and (self._later or (self._awaited and instrument.market.bar_delay)):
+                self._sort_in(instrument, bar, now)
                 continue
-            if self._is_later(holding, bar):
+            if self._is_later(instrument, bar):
                 yield self._release()
-            self._add(holding, bar)
+            self._add(instrument, bar)
         is_catching_up = bool(self._later)
         while self.bars or self._later:
             while self._later and not self._is_later(*self._later[0]):
@@ -88,66 +88,70 @@ class Moments:
         self._missed = dict.fromkeys(self._missed, 0)
         self._start = start
 
-    def _is_later(self, holding: Holding, bar: Candle) -> bool:
-        return bool(self.bars) and (holding in self.bars or bar.start >= self._start + self._desk.bar_s)
+    def _is_later(self, instrument: InstrumentState, bar: Candle) -> bool:
+        return bool(self.bars) and (instrument in self.bars or bar.start >= self._start + self._desk.bar_s)
 
-    def _add(self, holding: Holding, bar: Candle) -> None:
+    def _add(self, instrument: InstrumentState, bar: Candle) -> None:
         self._start = self._start if self.bars else bar.start
-        self.bars[holding], self._missed[holding] = bar, 0
-        self._awaited.pop(holding, None)
+        self.bars[instrument], self._missed[instrument] = bar, 0
+        self._awaited.pop(instrument, None)
 
-    def _sort_in(self, holding: Holding, bar: Candle, now: int) -> None:
+    def _sort_in(self, instrument: InstrumentState, bar: Candle, now: int) -> None:
         """Keep a live bar for its period. After an outage, all bars of one instrument come before the next one's."""
         if bar.start + self._desk.bar_s <= self._start:  # its period comes first
             self._later[:0] = self.bars.items()
             self.bars, self._awaited, self.due = {}, {}, NEVER
-        elif self._is_later(holding, bar):
-            self._awaited = {x: min(at, now + self._grace) for x, at in self._awaited.items() if x is not holding}
-        insort(self._later, (holding, bar), key=_start_of)
+        elif self._is_later(instrument, bar):
+            self._awaited = {x: min(at, now + self._grace) for x, at in self._awaited.items() if x is not instrument}
+        insort(self._later, (instrument, bar), key=_start_of)
 
-    def newest(self, holding: Holding) -> Candle | None:
+    def newest(self, instrument: InstrumentState) -> Candle | None:
         """Return an instrument's newest bar that is still waiting for other instruments' bars, or None."""
-        return next((bar for each, bar in reversed(self._later) if each is holding), self.bars.get(holding))
+        return next((bar for each, bar in reversed(self._later) if each is instrument), self.bars.get(instrument))
 
-    def restate(self, holding: Holding, shares: float) -> None:
+    def restate(self, instrument: InstrumentState, shares: float) -> None:
         """Adjust an instrument's waiting bars for a split, multiplying their prices by `shares`."""
-        if holding in self.bars:
-            self.bars[holding] = self.bars[holding].of_shares(shares)
-        self._later = [(each, bar.of_shares(shares) if each is holding else bar) for each, bar in self._later]
+        if instrument in self.bars:
+            self.bars[instrument] = self.bars[instrument].of_shares(shares)
+        self._later = [(each, bar.of_shares(shares) if each is instrument else bar) for each, bar in self._later]
 
     def saved(self) -> Waiting:
         """Return a snapshot of the bars that are waiting for other instruments' bars, and of their deadlines."""
-        awaited, missed = ({holding.name: n for holding, n in each.items()} for each in (self._awaited, self._missed))
-        bars, later = ([(holding.name, bar) for holding, bar in each] for each in (self.bars.items(), self._later))
+        awaited, missed = (
+            {instrument.name: n for instrument, n in each.items()} for each in (self._awaited, self._missed)
+        )
+        bars, later = (
+            [(instrument.name, bar) for instrument, bar in each] for each in (self.bars.items(), self._later)
+        )
         return Waiting(dict(bars), awaited, missed, self._start, later)
 
     def restore(self, saved: Waiting) -> None:
         """Continue from a state, for the instruments that the book still has."""
-        holdings = self._desk.holdings
+        holdings = self._desk.instruments
         self.bars = {holdings[name]: bar for name, bar in saved.bars.items() if name in holdings}
         self._later = [(holdings[name], bar) for name, bar in saved.later if name in holdings]
         self._awaited = {holdings[name]: at for name, at in saved.awaited.items() if name in holdings and self.bars}
         self._missed, self._start = {each: saved.missed.get(name, 0) for name, each in holdings.items()}, saved.start
         self.due = max(self._awaited.values(), default=self._desk.now) if self.bars or self._later else NEVER
 
-    def _deadlines(self, now: int, *, is_catching_up: bool) -> Iterable[tuple[Holding, int]]:
+    def _deadlines(self, now: int, *, is_catching_up: bool) -> Iterable[tuple[InstrumentState, int]]:
         """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""
         first, bar = next(iter(self.bars.items()))
         own_close, is_live = _close(first.calendar, bar), is_catching_up or first.market.bar_delay
         grace = self._grace if is_live or first.market.forming else 0
         free_until = self._free_until(now) if is_live else 0
         reads_other_bars = self._compared or self._desk.book.execution.route  # a route compares all listings
-        for holding, missed in self._missed.items():
-            is_expected = missed < MAX_MISSED and holding.market.closed_until < bar.end
-            if is_expected and holding not in self.bars and holding.instrument.is_member(bar.start * NS_PER_S):
-                close = _close(holding.calendar, bar)
-                delay = holding.market.bar_delay
+        for instrument, missed in self._missed.items():
+            is_expected = missed < MAX_MISSED and instrument.market.closed_until < bar.end
+            if is_expected and instrument not in self.bars and instrument.spec.is_member(bar.start * NS_PER_S):
+                close = _close(instrument.calendar, bar)
+                delay = instrument.market.bar_delay
                 is_usual = delay < self._desk.bar_s * NS_PER_S and not close <= now < free_until  # or an outage's
                 usual = close + delay if is_usual else close
-                if holding in self._compared and close >= own_close and (usual > own_close or is_live):
-                    yield holding, now + grace if self._later else max(max(usual, now) + grace, free_until)
+                if instrument in self._compared and close >= own_close and (usual > own_close or is_live):
+                    yield instrument, now + grace if self._later else max(max(usual, now) + grace, free_until)
                 elif close == own_close and reads_other_bars:
-                    yield holding, max(close, now) + grace if grace else now
+                    yield instrument, max(close, now) + grace if grace else now
 
     def _free_until(self, now: int) -> int:
         """Return until when the wait for a daily bar costs nothing, because all of the book's markets are closed."""
@@ -155,13 +159,13 @@ class Moments:
         return min(opens) - BEFORE_OPEN_NS if self._desk.bar_s >= DAY_S else 0
 
     def _release(self) -> Closed:
-        for holding in self._awaited:
-            self._missed[holding] += 1
+        for instrument in self._awaited:
+            self._missed[instrument] += 1
         closed, self.bars, self._awaited, self.due = list(self.bars.items()), {}, {}, NEVER
         return closed
 
 
-def _start_of(closed: tuple[Holding, Candle]) -> int:
+def _start_of(closed: tuple[InstrumentState, Candle]) -> int:
     return closed[1].start
 
 

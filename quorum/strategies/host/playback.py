@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.series.define import Bar
 from quorum.series.streaming import frozen
-from quorum.strategies.host.inputs import Inputs, Parameters
+from quorum.strategies.host.inputs import Parameters, StrategyInputs
 from quorum.strategies.host.moments import Closed
 
 
@@ -28,9 +28,9 @@ class Playback:
     """
 
     def __init__(self, book: Book, parameters: Parameters) -> None:
-        """Raise as `Inputs` does."""
+        """Raise as `StrategyInputs` does."""
         self.desk = Desk(book)
-        self.inputs = Inputs(self.desk, parameters)
+        self.inputs = StrategyInputs(self.desk, parameters)
         self._closed: Closed = []
         self._actions: list[CorporateActionTaken] = []
         """Those that are still to come, the latest first."""
@@ -47,8 +47,8 @@ class Playback:
             for row in frame.rows():
                 if row[4] > desk.now:
                     yield from self.wait_until(row[4])
-                holding = desk.listed[row[1]]
-                self._closed += [(holding, bar) for bar in record_row(desk, holding, row)]
+                instrument = desk.listed[row[1]]
+                self._closed += [(instrument, bar) for bar in record_row(desk, instrument, row)]
         yield from self.wait_until(desk.now)
 
     def wait_until(self, time: int) -> Iterator[Bar]:
@@ -77,7 +77,7 @@ class Playback:
                 yield from (bar for timeframe, _, bar in bars if timeframe == inputs.timeframe)
 
     def _follow(self, taken: CorporateActionTaken) -> None:
-        self.desk.now, holding = taken.observed_at, self.desk.holdings.get(taken.key)
+        self.desk.now, instrument = taken.observed_at, self.desk.instruments.get(taken.key)
         with localcontext(CONTEXT):
-            if holding and (action := record_action(self.desk, holding, taken)):
+            if instrument and (action := record_action(self.desk, instrument, taken)):
                 self.inputs.follow_action(taken, action)

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from quorum.agents.desk import Holding
+from quorum.agents.desk import InstrumentState
 from quorum.agents.ingestion.bars import period_of
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.ledger.money import CONTEXT
@@ -20,17 +20,17 @@ from quorum.schemas.base import NS_PER_S, base_of
 from quorum.schemas.events.targets import Target
 from quorum.schemas.zones import DAY_S
 from quorum.series.define import Want
-from quorum.series.graph import ALL, Input, is_record
+from quorum.series.graph import ALL, NodeInput, is_record
 from quorum.series.portfolio import ROUNDING, Day, PortfolioDefinition
 from quorum.series.streaming import frozen
 from quorum.strategies.host.declared_state import declared, has_state
-from quorum.strategies.host.errors import AnswerError
-from quorum.strategies.host.inputs import Inputs
+from quorum.strategies.host.errors import StrategyAnswerError
+from quorum.strategies.host.inputs import StrategyInputs
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.wants import checked, leg_of
 
 
-class Schedule(Struct):
+class RebalanceSchedule(Struct):
     """When a portfolio is next called, and what it has last returned."""
 
     ends_at: int = 0
@@ -40,16 +40,16 @@ class Schedule(Struct):
     last: dict[str, float] = {}
 
 
-class Portfolio:
+class PortfolioCaller:
     """Calls one book's `@portfolio` function on its schedule, and turns the weights into targets."""
 
-    def __init__(self, definition: PortfolioDefinition, inputs: Inputs, file: str) -> None:
+    def __init__(self, definition: PortfolioDefinition, inputs: StrategyInputs, file: str) -> None:
         desk, self._file = inputs.desk, file
         self._desk, self.definition, self._inputs, count = desk, definition, inputs, definition.count
         self._period_s = {"bar": 0, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[definition.unit]
         self._every = count if definition.unit in ("bar", "session") else 1
         """Bars and sessions are counted. Weeks and months follow the calendar, so three months are quarters."""
-        self.schedule, self.state = Schedule(), deepcopy(declared(inputs.arguments))
+        self.schedule, self.state = RebalanceSchedule(), deepcopy(declared(inputs.arguments))
         self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
         names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
         uses = Counter(name for own in names.values() for name in own)
@@ -63,7 +63,7 @@ class Portfolio:
         what the function raises.
         """
         is_member = self._inputs.indicators.is_member
-        closed = [each for each in closed if each[0].instrument.traded and is_member[each[0].index]]
+        closed = [each for each in closed if each[0].spec.traded and is_member[each[0].index]]
         if not closed or closed[0][1].start <= self.schedule.newest:
             return None
         self.schedule.newest = closed[0][1].start
@@ -83,7 +83,7 @@ class Portfolio:
         bar = closed[0][1]
         if self._period_s <= self._desk.bar_s:
             return True
-        calendars = {holding.calendar for holding, _ in closed}
+        calendars = {instrument.calendar for instrument, _ in closed}
         ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
         if not ends_at:  # the bar lies in no session
             return False
@@ -91,7 +91,7 @@ class Portfolio:
         self.schedule.ends_at = ends_at if ends_at > bar.end else 0
         return was_missed or not self.schedule.ends_at
 
-    def _members(self) -> list[Holding]:
+    def _members(self) -> list[InstrumentState]:
         """Return the instruments that can be traded, have all values, and have had a price within two weeks."""
         desk, inputs = self._desk, self._inputs
         ready = inputs.indicators.ready_among(inputs.read, [each.index for each in self._order])
@@ -99,24 +99,24 @@ class Portfolio:
         return [
             each
             for each in map(desk.listed.__getitem__, ready)
-            if inputs.priced_at(each) >= oldest and each.instrument.is_member(desk.now)
-            if not (each.instrument.kept_flat or is_delisted(each) or 0 < each.instrument.closes_at <= desk.now)
+            if inputs.priced_at(each) >= oldest and each.spec.is_member(desk.now)
+            if not (each.spec.kept_flat or is_delisted(each) or 0 < each.spec.closes_at <= desk.now)
         ]
 
-    def _arguments(self, members: list[Holding]) -> list[object]:
+    def _arguments(self, members: list[InstrumentState]) -> list[object]:
         return [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
 
-    def _argument(self, argument: object, members: list[Holding]) -> object:
+    def _argument(self, argument: object, members: list[InstrumentState]) -> object:
         values, slot = self._inputs.indicators.values, self._inputs.indicators.slot
-        if type(argument) is not Input:
+        if type(argument) is not NodeInput:
             return argument
         if argument.instrument != ALL:
             return frozen(values[slot(argument, 0)])
         return {self._inputs.symbols[each.index]: frozen(values[slot(argument, each.index)]) for each in members}
 
-    def _day(self, closed: Closed, members: list[Holding]) -> Day:
-        desk, symbols, (holding, bar) = self._desk, self._inputs.symbols, closed[-1]
-        date = datetime.fromtimestamp(min(bar.end, holding.market.priced_at // NS_PER_S) - 1, UTC)
+    def _day(self, closed: Closed, members: list[InstrumentState]) -> Day:
+        desk, symbols, (instrument, bar) = self._desk, self._inputs.symbols, closed[-1]
+        date = datetime.fromtimestamp(min(bar.end, instrument.market.priced_at // NS_PER_S) - 1, UTC)
         with localcontext(CONTEXT):
             equity = float(desk.equity())
             values = {symbols[x.index]: float(desk.value(x)) for x in self._order if x.position.quantity}
@@ -130,50 +130,56 @@ class Portfolio:
 
     # The answer
 
-    def _wants(self, answer: Any) -> dict[Holding, Want]:
+    def _wants(self, answer: Any) -> dict[InstrumentState, Want]:
         """Return weights by instrument. They come as a dictionary, a pandas series, or a list in the book's order."""
         listed, code = self._desk.listed, self._desk.book.strategy.code
         if hasattr(answer, "items"):
             weights = dict(answer.items())
             for name, weight in weights.items():
                 if not (isinstance(weight, Want) or hasattr(weight, "__float__")):
-                    raise AnswerError(f"the weight of {name} is a {type(weight).__name__}; return a share of equity")
+                    raise StrategyAnswerError(
+                        f"the weight of {name} is a {type(weight).__name__}; return a share of equity"
+                    )
                 if name not in self._named:
                     examples = ", ".join(self._inputs.symbols[each.index] for each in self._order[:5])
-                    raise AnswerError(f"{name!r} does not name one instrument of the book; use names like {examples}")
+                    raise StrategyAnswerError(
+                        f"{name!r} does not name one instrument of the book; use names like {examples}"
+                    )
             wants = {self._named[name]: checked(weight) for name, weight in weights.items()}
             if len(wants) < len(answer):
-                raise AnswerError("an instrument has two weights; remove one")
+                raise StrategyAnswerError("an instrument has two weights; remove one")
             return wants
         sees_symbols = code is None or code.sees_symbols or self._inputs.histories  # their order is another
         if sees_symbols or type(answer) not in (list, tuple):
             example = f'{{"{self._inputs.symbols[0]}": 0.5}}'
-            raise AnswerError(f"the portfolio returned a {type(answer).__name__}; return weights by symbol: {example}")
+            raise StrategyAnswerError(
+                f"the portfolio returned a {type(answer).__name__}; return weights by symbol: {example}"
+            )
         if len(answer) != len(listed):
-            raise AnswerError(f"the portfolio returned {len(answer)} weights for {len(listed)} instruments")
+            raise StrategyAnswerError(f"the portfolio returned {len(answer)} weights for {len(listed)} instruments")
         return dict(zip(listed, map(checked, answer), strict=True))
 
-    def _targets(self, wants: dict[Holding, Want]) -> list[Target]:
+    def _targets(self, wants: dict[InstrumentState, Want]) -> list[Target]:
         symbols, most = self._inputs.symbols, self._desk.book.risk.max_exposure_pct or inf
-        for holding, want in wants.items():
-            if wrong := self._wrong_weight(holding, want):
-                raise AnswerError(f"the weight of {symbols[holding.index]} {wrong}")
+        for instrument, want in wants.items():
+            if wrong := self._wrong_weight(instrument, want):
+                raise StrategyAnswerError(f"the weight of {symbols[instrument.index]} {wrong}")
         if 100 * (gross := fsum(abs(want.position) for want in wants.values())) > most * ROUNDING:
-            raise AnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
+            raise StrategyAnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
         targets, before, self.schedule.last = [], self.schedule.last, {}
         auctions = {want.at for want in wants.values()}
         left_out = Want(0.0, at=auctions.pop() if len(auctions) == 1 else None)  # it is sold when the others trade
-        for holding in self._order:
-            want = wants.get(holding) or left_out
+        for instrument in self._order:
+            want = wants.get(instrument) or left_out
             if want.position:
-                self.schedule.last[symbols[holding.index]] = want.position
-            if want.position or holding.goal.side or symbols[holding.index] in before:  # live, the desk may lag
+                self.schedule.last[symbols[instrument.index]] = want.position
+            if want.position or instrument.goal.side or symbols[instrument.index] in before:  # live, the desk may lag
                 reason = f"{self._file} rebalances to {100 * want.position:.4g} % of equity"
-                leg = leg_of(want, self._inputs.shares[holding.index])
-                targets.append(Target(instrument=holding.name, legs=(leg,), reason=reason))
+                leg = leg_of(want, self._inputs.shares[instrument.index])
+                targets.append(Target(instrument=instrument.name, legs=(leg,), reason=reason))
         return targets
 
-    def _wrong_weight(self, holding: Holding, want: Want) -> str:
+    def _wrong_weight(self, instrument: InstrumentState, want: Want) -> str:
         weight, most = want.position, self._desk.book.risk.max_position_pct or inf
         if not isfinite(weight):
             return f"is {weight}; return a share of equity, or leave the symbol out"
@@ -181,7 +187,7 @@ class Portfolio:
             return (
                 "has a `limit`, a `trigger`, `minutes` or a `quantity`; a weight can only have a stop and a take-profit"
             )
-        if weight < 0 and not holding.instrument.shortable:
+        if weight < 0 and not instrument.spec.shortable:
             return f"is {weight:g}, but the instrument is not shortable; set `shortable: true`, or leave it out"
         return f"is {_beyond(abs(weight), 'max_position_pct', most)}" if 100 * abs(weight) > most * ROUNDING else ""
 

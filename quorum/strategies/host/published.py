@@ -7,17 +7,17 @@ from math import nan
 
 import numpy as np
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.market.frame import EVERY_INSTRUMENT, Frame
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
-from quorum.series.graph import ALL, OWN, Graph, Input
+from quorum.series.graph import ALL, OWN, Graph, NodeInput
 from quorum.series.quoted import QUOTED, of_quote
 from quorum.strategies.host.errors import printable
 
 
-class Published:
+class LatestReadings:
     """Keeps the latest value of each external series that a strategy reads, from live events, an archive or quotes."""
 
     def __init__(self, desk: Desk, defaults: Mapping[str, float | None]) -> None:
@@ -29,10 +29,10 @@ class Published:
         self.missed: dict[str, int] = {}
         """For each series of an archive, the first rebalance that one of its numbers has just missed, in ns."""
 
-    def value(self, name: str, holding: Holding) -> float:
+    def value(self, name: str, instrument: InstrumentState) -> float:
         """Return the latest value of an external series for an instrument, or else its default, or else NaN."""
-        known = self.known[holding.index]
-        if name in QUOTED and (quote := holding.market.quote):
+        known = self.known[instrument.index]
+        if name in QUOTED and (quote := instrument.market.quote):
             known[name] = quote[3], of_quote(name, quote)
         value = known[name][1] if name in known else self._defaults[name]
         return nan if value is None else float(value)
@@ -43,10 +43,10 @@ class Published:
 
     def record(self, event: SeriesPublished | FundingSettled) -> None:
         """Store a published value, if the strategy reads its series."""
-        holding = self._desk.holdings.get(event.key)
-        if event.name in self._defaults and (holding or event.key == MARKET):
+        instrument = self._desk.instruments.get(event.key)
+        if event.name in self._defaults and (instrument or event.key == MARKET):
             value = event.rate if isinstance(event, FundingSettled) else event.reading
-            self.publish(event.name, holding.index if holding else EVERY_INSTRUMENT, event.occurred_at, value)
+            self.publish(event.name, instrument.index if instrument else EVERY_INSTRUMENT, event.occurred_at, value)
 
     def read_archive(self, now: int) -> None:
         """Load the values of the archive's series that have become known by now."""
@@ -65,7 +65,7 @@ class Published:
         for name, row in self._rows_read.items():
             rows = self._desk.series.get(name)
             for at in rows.observed_at[row : row + 1].tolist() if rows else ():
-                if not any(holding.clock.age(now, at) for holding in self._desk.listed if holding.instrument.traded):
+                if not any(instrument.clock.age(now, at) for instrument in self._desk.listed if instrument.spec.traded):
                     self.missed.setdefault(name, now)
 
     def publish(self, name: str, k: int, about: int, value: float) -> None:
@@ -78,13 +78,13 @@ class Published:
                 known[name] = about, value
 
 
-def require_series(graph: Graph, read: Iterable[Input], frame: Frame) -> None:
+def require_series(graph: Graph, read: Iterable[NodeInput], frame: Frame) -> None:
     """Raise ArchiveError if a strategy needs an external series that the archive lacks, entirely or for
     one instrument.
     """
     needed = np.zeros((len(graph.nodes), len(graph.instruments)), np.bool_)
 
-    def need(inputs: Iterable[Input], among: np.ndarray) -> None:
+    def need(inputs: Iterable[NodeInput], among: np.ndarray) -> None:
         for each in inputs:
             if each.instrument == OWN:
                 needed[each.node] |= among

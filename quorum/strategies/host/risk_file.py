@@ -28,7 +28,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked, HaltRequested
 from quorum.schemas.zones import DAY_S, HOUR_S
 from quorum.series.checks import Account, Cap, Entry, Halt, checks_in
-from quorum.strategies.host.errors import AnswerError, locate, printable
+from quorum.strategies.host.errors import StrategyAnswerError, locate, printable
 from quorum.strategies.host.wants import MAX_MINUTES
 
 MAX_CHECKS = 32
@@ -97,9 +97,9 @@ class RiskFile:
         with localcontext(CONTEXT):
             equity, cash = float(desk.equity()), float(desk.cash())
             positions = {
-                name: float((x.reach(1) - x.reach(-1)) * abs(desk.unit(x, exact(x.market.price))))
-                for name, x in sorted(desk.holdings.items())
-                if (x.market.price and x.instrument.is_member(desk.now)) or name in desk.active  # never a future member
+                name: float((x.held_or_ordered(1) - x.held_or_ordered(-1)) * abs(desk.unit(x, exact(x.market.price))))
+                for name, x in sorted(desk.instruments.items())
+                if (x.market.price and x.spec.is_member(desk.now)) or name in desk.active  # never a future member
             }
         self.state.peak, day_start = (
             max(self.state.peak, equity),
@@ -146,7 +146,9 @@ def _cap(answer: object) -> Cap | None:
             return None
         case Cap(int() | float() as notional, str()) if isfinite(notional):
             return answer
-    raise AnswerError(f"it returned {answer!r:.100}; return None, or Cap(notional, reason) with a finite number")
+    raise StrategyAnswerError(
+        f"it returned {answer!r:.100}; return None, or Cap(notional, reason) with a finite number"
+    )
 
 
 def _halt(answer: object) -> Halt | None:
@@ -156,4 +158,6 @@ def _halt(answer: object) -> Halt | None:
             return None
         case Halt(str(), minutes) if minutes is None or 0 < minutes <= MAX_MINUTES:
             return answer
-    raise AnswerError(f"it returned {answer!r:.100}; return None, or Halt(reason, minutes) with minutes above 0")
+    raise StrategyAnswerError(
+        f"it returned {answer!r:.100}; return None, or Halt(reason, minutes) with minutes above 0"
+    )

@@ -14,23 +14,23 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.desk import Holding
+from quorum.agents.desk import InstrumentState
 from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.goals.auctions import size_of
 from quorum.agents.goals.sizer import largest_size
 from quorum.agents.policy.rejections import NOT_SHORTABLE
-from quorum.agents.state.goals import Ending
+from quorum.agents.state.goals import SignalEnd
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.targets import Target
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS, MIN_PRICE, as_name
 from quorum.series.define import Bar, Definition, Function, Want
-from quorum.series.graph import ALL, Input, is_record
+from quorum.series.graph import ALL, NodeInput, is_record
 from quorum.series.score import in_words
 from quorum.strategies.host.declared_state import declared, has_state
-from quorum.strategies.host.errors import AnswerError
+from quorum.strategies.host.errors import StrategyAnswerError
 from quorum.strategies.host.history import Histories
-from quorum.strategies.host.inputs import Inputs
+from quorum.strategies.host.inputs import StrategyInputs
 from quorum.strategies.host.wants import MAX_LEGS, as_fractions, checked, leg_of, sizes_up_to
 
 SAME_TRADE_BARS = 3
@@ -41,7 +41,7 @@ ENDS_OF_A_TRADE = "stop", "take-profit", "time limit", "exit", "passed"
 _ORDER = attrgetter("position", "limit", "trigger")
 
 
-class Standing(Struct, gc=False):
+class StandingWant(Struct, gc=False):
     """One order request (`Want`) that a rule last returned, with the number of bars until it expires."""
 
     want: Want
@@ -50,14 +50,14 @@ class Standing(Struct, gc=False):
     """Number of the rule's bars until it lapses; 0 if it stands."""
 
 
-class Memory(Struct):
+class RuleMemory(Struct):
     """What a rule last returned for one instrument, kept to supply `last` and to detect changes."""
 
-    ending: Ending
+    ending: SignalEnd
     """The desk's, when the rule was last called. So is `filled_at`."""
     filled_at: int
     last: float = 0.0
-    standing: list[Standing] = []
+    standing: list[StandingWant] = []
     must_state: bool = True
     """Whether the desk is owed a target even if the answer is `last`: at first, after an edit, and after a lock."""
     may_lapse: bool = False
@@ -73,14 +73,16 @@ class Memory(Struct):
     """The quantity that a position of 1 stands for in `standing`, if the rule has asked for quantities."""
 
 
-class Rule:
+class RuleCaller:
     """Calls a user's `@rule` function for one instrument, and turns what it returns into targets."""
 
-    def __init__(self, holding: Holding, definition: Definition, function: Function, inputs: Inputs, file: str) -> None:
-        self._desk, self._holding, self._inputs, self._definition = inputs.desk, holding, inputs, definition
-        self._function, self._file, indicators, k = function, file, inputs.indicators, holding.index
-        self.memory = Memory(holding.trading.ending, holding.trading.filled_at)
-        self.is_ready, self._is_routed = False, len(holding.listings) > 1
+    def __init__(
+        self, instrument: InstrumentState, definition: Definition, function: Function, inputs: StrategyInputs, file: str
+    ) -> None:
+        self._desk, self._holding, self._inputs, self._definition = inputs.desk, instrument, inputs, definition
+        self._function, self._file, indicators, k = function, file, inputs.indicators, instrument.index
+        self.memory = RuleMemory(instrument.trading.ending, instrument.trading.filled_at)
+        self.is_ready, self._is_routed = False, len(instrument.listings) > 1
         self._values, own = indicators.values, deepcopy(declared(inputs.arguments))
         """All arguments are in this list, at their `_places`."""
         self._places: dict[str, Any] = {name: indicators.place(x, k) for name, x in (inputs.arguments | own).items()}
@@ -90,7 +92,7 @@ class Rule:
         self._shown: dict[str, int] = {}
         """The places of the numbers that the log gives as the reason for a target."""
         for name, each in inputs.arguments.items():
-            if type(each) is Input and each.instrument != ALL and indicators.nodes[each.node].is_number:
+            if type(each) is NodeInput and each.instrument != ALL and indicators.nodes[each.node].is_number:
                 shares = {f"{name}.{signal}": node for signal, node in inputs.graph.shares.get(each.node, {}).items()}
                 for label, node in {name: each.node, **shares}.items():
                     self._shown[label] = indicators.slot(each._replace(node=node), k)
@@ -114,8 +116,8 @@ class Rule:
             return None
         if self._is_routed:
             self._holding = self._holding.trading
-        memory, holding = self.memory, self._holding
-        if holding.filled_at != memory.filled_at or holding.ending != memory.ending:
+        memory, instrument = self.memory, self._holding
+        if instrument.filled_at != memory.filled_at or instrument.ending != memory.ending:
             self._follow_desk()
         has_lapsed = memory.may_lapse and self._count_bar()
         answer = self.call(bar, memory.last)
@@ -148,10 +150,10 @@ class Rule:
 
     def _follow_desk(self) -> None:
         memory = self.memory
-        holding, ending = self._holding, self._holding.ending
+        instrument, ending = self._holding, self._holding.ending
         if ending != memory.ending:
-            sides = {leg.side for leg in holding.goal.adds} | {holding.goal.side}
-            sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(holding.lead.name, ())}
+            sides = {leg.side for leg in instrument.goal.resting_entries} | {instrument.goal.side}
+            sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(instrument.lead.name, ())}
             ended = self._side_before_manual_trade() if ending.why == "manual" else ending.side
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
@@ -162,9 +164,9 @@ class Rule:
                 memory.locked = ended if is_final else 0
                 memory.must_state |= self._desk.awaits_answers
                 memory.minutes, memory.until = 0.0, 0
-        if holding.goal.timed_side not in (0, holding.goal.side):
+        if instrument.goal.timed_side not in (0, instrument.goal.side):
             memory.minutes, memory.until = 0.0, 0
-        memory.ending, memory.filled_at, memory.has_traded = ending, holding.filled_at, True
+        memory.ending, memory.filled_at, memory.has_traded = ending, instrument.filled_at, True
         self._set_last()
 
     def _side_before_manual_trade(self) -> int:
@@ -187,15 +189,15 @@ class Rule:
 
     def _resting(self) -> list[float]:
         goal = self._holding.goal
-        return [leg.side * leg.size for leg in (*goal.adds, *goal.trims)]
+        return [leg.side * leg.size for leg in (*goal.resting_entries, *goal.scale_outs)]
 
-    def _unfinished(self) -> list[Standing]:
+    def _unfinished(self) -> list[StandingWant]:
         """Return what is still to be done of the last answer. Stating the rest again would trade it twice."""
-        now = self._holding.goal.now
+        now = self._holding.goal.market_leg
         positions = self._resting() + ([now.side * now.size] if now and now.size > abs(self._held()) else [])
         return [each for each in self.memory.standing if each.want.position in positions]
 
-    def memory_after_edit(self) -> Memory:
+    def memory_after_edit(self) -> RuleMemory:
         """Return a copy of what the rule last returned, to continue from after a change of the book's settings.
 
         It is marked so that the target is sent again, because the change has dropped the pending entries.
@@ -229,7 +231,7 @@ class Rule:
             last = wants[0].position if len(wants) == 1 and wants[0].position * held > 0.0 else held
         self.memory.last = last
 
-    def take_over(self, old: Rule, spread: float) -> bool:
+    def take_over(self, old: RuleCaller, spread: float) -> bool:
         """Take over the state of the rule on the expiring futures contract, whose prices were lower by `spread`.
 
         This rule has been running on the new contract without trading. If its signal there has already turned, it keeps
@@ -271,7 +273,7 @@ class Rule:
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
         is_same &= full_quantity == memory.full_quantity
         memory.full_quantity = full_quantity
-        memory.standing = self._oriented(wants, self._holding.market.price) if rests else [*map(Standing, wants)]
+        memory.standing = self._oriented(wants, self._holding.market.price) if rests else [*map(StandingWant, wants)]
         memory.may_lapse, memory.has_traded = rests and any(each.bars_left for each in memory.standing), False
         if is_same and not memory.must_state and not (len(wants) > 1 and self._has_had_auctions(now)):
             return None
@@ -294,11 +296,11 @@ class Rule:
         """Return an answer as a list of `Want`s. Raises AnswerError if it is invalid."""
         wants = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)]
         if len(wants) > MAX_LEGS:
-            raise AnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
+            raise StrategyAnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
         most = largest_size(self._desk.limits)
         for want in wants:
             if not abs(want.position) <= most:
-                raise AnswerError(
+                raise StrategyAnswerError(
                     f"the rule returned {want.position} as its position, which must be {sizes_up_to(most)}"
                 )
         return wants
@@ -324,7 +326,7 @@ class Rule:
         memory.locked = 0
         return wants
 
-    def _oriented(self, wants: list[Want], price: float) -> list[Standing]:
+    def _oriented(self, wants: list[Want], price: float) -> list[StandingWant]:
         """Decide which limit orders are exits, and how long each order rests.
 
         An exit wants less than is held once any market order is done, or less than an earlier Want at a better price
@@ -341,7 +343,7 @@ class Rule:
             elif want.limit and not want.trigger:
                 reduces = not size or size < side * now - SAME or (size < most and side * (want.limit - price) > 0.0)
             usual = 0 if reduces else ceil(expiry_s / (self._definition.every_s or self._desk.bar_s))
-            standing.append(Standing(want, reduces, int(want.bars or usual) if want.limit or want.trigger else 0))
+            standing.append(StandingWant(want, reduces, int(want.bars or usual) if want.limit or want.trigger else 0))
             most = max(most, size)
         return standing
 
@@ -349,7 +351,7 @@ class Rule:
         shares, values, self.memory.must_state = self._inputs.shares[self._holding.index], self._values, False
         legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self.memory.standing])
         if problem := contradiction(legs):
-            raise AnswerError(f"the rule returned {problem}")
+            raise StrategyAnswerError(f"the rule returned {problem}")
         shown = in_words([(name, values[slot]) for name, slot in self._shown.items()])
         why = f"{why}; {shown}" if why and shown else why or shown
         is_two_sided = {-1, 1} <= {sign(each.want.position) for each in self.memory.standing}  # such as a breakout

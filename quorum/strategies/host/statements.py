@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import with_levels_of
-from quorum.agents.goals.authors import without_side
 from quorum.agents.goals.missed import MISSED, would_open
+from quorum.agents.goals.sources import without_side
 from quorum.ledger.position import sign
 from quorum.schemas.events.targets import Target, TargetsStated, Unit
 
@@ -55,7 +55,7 @@ class Statements(Struct):
 
     def _hides_entry(self, desk: Desk, unsent: Target, target: Target) -> bool:
         """Return whether the desk will not hear of an entry, or of the end of the one that it still has to make."""
-        known = desk.holdings[target.instrument].trading.goal.target
+        known = desk.instruments[target.instrument].trading.goal.target
         if _withdraws_entry(desk, unsent, target):
             return True
         if known is None or target.instrument in self.missed:
@@ -64,7 +64,7 @@ class Statements(Struct):
 
     def answer(self, desk: Desk) -> TargetsStated:
         """Return the event to publish, with all target positions that the journal has not yet confirmed."""
-        book, names = desk.book.name, sorted(self.unsent.keys() & desk.holdings.keys())
+        book, names = desk.book.name, sorted(self.unsent.keys() & desk.instruments.keys())
         targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *each) for each in self._of(names))
         if len(self.unconfirmed) > MAX_UNCONFIRMED:
             del self.unconfirmed[next(iter(self.unconfirmed))]
@@ -117,7 +117,7 @@ class Statements(Struct):
 def _withdraws_entry(desk: Desk, before: Target, target: Target) -> bool:
     side = next((sign(leg.size) for leg in before.legs if not (leg.limit or leg.trigger)), 0)
     has_left = side != 0 and _trades_now(target) and all(leg.size * side <= 0.0 for leg in target.legs)
-    return has_left and would_open(desk, desk.holdings[target.instrument].trading, side)
+    return has_left and would_open(desk, desk.instruments[target.instrument].trading, side)
 
 
 def _trades_now(target: Target) -> bool:
@@ -126,5 +126,5 @@ def _trades_now(target: Target) -> bool:
 
 def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:
     """Return a target without a side that has ended since `seq`. The desk would take it for a new signal."""
-    ending = desk.holdings[target.instrument].trading.ending
+    ending = desk.instruments[target.instrument].trading.ending
     return without_side(target, ending.side) if ending.seq > seq else target

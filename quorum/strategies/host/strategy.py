@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec import Struct
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals.restating import spread_of
+from quorum.agents.goals.conversions import spread_of
 from quorum.agents.policy.rejections import NOT_CURRENT
 from quorum.agents.settings import strategy_of
 from quorum.agents.state.snapshot import NEVER, pack, unpack
@@ -25,12 +25,12 @@ from quorum.series.define import Definition
 from quorum.series.portfolio import PortfolioDefinition
 from quorum.series.streaming import Bars
 from quorum.strategies.host import declared_state
-from quorum.strategies.host.columns import Columns, SignalRule, WeightsPortfolio
+from quorum.strategies.host.columns import ColumnsCaller, SignalRule, WeightsPortfolio
 from quorum.strategies.host.errors import locate
-from quorum.strategies.host.inputs import Inputs, Parameters, SavedInputs
+from quorum.strategies.host.inputs import Parameters, SavedInputs, StrategyInputs
 from quorum.strategies.host.moments import Closed, closed_of
-from quorum.strategies.host.portfolios import Portfolio, Schedule
-from quorum.strategies.host.rules import Memory, Rule
+from quorum.strategies.host.portfolios import PortfolioCaller, RebalanceSchedule
+from quorum.strategies.host.rules import RuleCaller, RuleMemory
 from quorum.strategies.host.warm_up import adopt
 
 Journal = Callable[[TargetsStated], None]
@@ -40,8 +40,8 @@ class SavedStrategy(Struct):
     """The state of a `StrategyHost`. Keys are instrument ids; that of a portfolio's state is empty."""
 
     inputs: SavedInputs
-    memories: dict[str, Memory]
-    schedule: Schedule
+    memories: dict[str, RuleMemory]
+    schedule: RebalanceSchedule
     states: dict[str, dict[str, declared_state.Saved]]
     rolled_into: list[str]
     warnings: list[str]
@@ -57,21 +57,21 @@ class StrategyHost:
     """Runs one book's strategy."""
 
     def __init__(self, desk: Desk, strategy: Definition, file: str) -> None:
-        """Raise as `Inputs` does. `file` names the strategy in reasons and errors."""
+        """Raise as `StrategyInputs` does. `file` names the strategy in reasons and errors."""
         self._desk, self.definition, self.file = desk, strategy, file
-        self.inputs = inputs = Inputs(desk, Parameters.of(strategy, desk.book))
-        self.columns = Columns(inputs.rows, inputs, file) if inputs.rows else None
-        self._portfolio: Portfolio | None = None
-        self.rules: list[Rule] = []
+        self.inputs = inputs = StrategyInputs(desk, Parameters.of(strategy, desk.book))
+        self.columns = ColumnsCaller(inputs.rows, inputs, file) if inputs.rows else None
+        self._portfolio: PortfolioCaller | None = None
+        self.rules: list[RuleCaller] = []
         if isinstance(strategy, PortfolioDefinition):
-            self._portfolio = Portfolio(strategy, inputs, file)
+            self._portfolio = PortfolioCaller(strategy, inputs, file)
         elif self.columns is None:
-            self.rules = [Rule(each, strategy, strategy.function, inputs, file) for each in desk.listed]
+            self.rules = [RuleCaller(each, strategy, strategy.function, inputs, file) for each in desk.listed]
         elif self.columns.definition.weights:
             self._portfolio = WeightsPortfolio(self.columns)
         else:
             self.rules = [SignalRule(each, self.columns) for each in desk.listed]
-        self._markets = list({each.calendar: each for each in desk.listed if each.instrument.traded}.values())
+        self._markets = list({each.calendar: each for each in desk.listed if each.spec.traded}.values())
         """One traded instrument for each calendar."""
         self._warnings: list[str] = []
         self._checks_series = bool(desk.began_at and inputs.graph.series)
@@ -127,9 +127,11 @@ class StrategyHost:
     def _one_of_each_market(self, bars: Bars) -> Closed:
         """Return as much of a whole period as a portfolio's schedule needs. Its bars differ only in their prices."""
         candle = candle_of(bars[0][2], self._desk.bar_s)
-        return [(holding, candle) for holding in self._markets]
+        return [(instrument, candle) for instrument in self._markets]
 
-    def _answer_round(self, asked: Sequence[Rule | None], bars: Bars, start: float, now: int, journal: Journal) -> None:
+    def _answer_round(
+        self, asked: Sequence[RuleCaller | None], bars: Bars, start: float, now: int, journal: Journal
+    ) -> None:
         """Update the inputs with bars that close together, and let each rule answer its own. `start` is in s."""
         inputs = self.inputs
         try:
@@ -159,7 +161,7 @@ class StrategyHost:
             self._locate(failure[0], start, failure[1])
             raise failure[0]
 
-    def _rebalance(self, portfolio: Portfolio, period: Closed, now: int, journal: Journal) -> None:
+    def _rebalance(self, portfolio: PortfolioCaller, period: Closed, now: int, journal: Journal) -> None:
         try:
             targets = portfolio.answer(period)
         except (Exception, SystemExit) as error:
@@ -223,18 +225,18 @@ class StrategyHost:
         """Work out whose rules are asked. That of a future which is not traded yet is, unless it reads the position."""
         desk, reads_position = self._desk, self.inputs.graph.reads("position")
         self._rolled_into = [name for name in rolled_into if name in desk.predecessors]
-        self._successors = [desk.holdings[name].index for name in desk.predecessors if name not in rolled_into]
+        self._successors = [desk.instruments[name].index for name in desk.predecessors if name not in rolled_into]
         """The futures that have not taken over yet. Their targets are not stated."""
-        self._asked: list[Rule | None] = [None] * len(desk.listed)
+        self._asked: list[RuleCaller | None] = [None] * len(desk.listed)
         for each, rule in zip(desk.listed, self.rules, strict=False):
-            is_idle = each.instrument.roll_to in rolled_into or (reads_position and each.index in self._successors)
-            if each.instrument.traded and each.lead is each and not is_idle:
+            is_idle = each.spec.roll_to in rolled_into or (reads_position and each.index in self._successors)
+            if each.spec.traded and each.lead is each and not is_idle:
                 self._asked[each.index] = rule
 
-    def _follow_rolls(self) -> list[Rule | None]:
+    def _follow_rolls(self) -> list[RuleCaller | None]:
         """Let the futures that have become current take over, and return the rules to ask."""
         for new in map(self._desk.listed.__getitem__, self._successors):
-            if NOT_CURRENT not in new.constraints:
+            if NOT_CURRENT not in new.restrictions:
                 old = self._desk.predecessors[new.name]
                 self._note_rolls([*self._rolled_into, new.name])
                 self.inputs.follow_roll(old.index, new.index, spread := spread_of(old, new))
@@ -247,11 +249,11 @@ class StrategyHost:
     # Snapshots
 
     @property
-    def _rule_of(self) -> dict[str, Rule]:
-        return dict(zip(self._desk.holdings, self.rules, strict=False))
+    def _rule_of(self) -> dict[str, RuleCaller]:
+        return dict(zip(self._desk.instruments, self.rules, strict=False))
 
     @property
-    def _owners(self) -> dict[str, Rule | Portfolio]:
+    def _owners(self) -> dict[str, RuleCaller | PortfolioCaller]:
         """Whatever has declared state."""
         return {"": self._portfolio} if self._portfolio else {**self._rule_of}
 
@@ -261,7 +263,7 @@ class StrategyHost:
         return SavedStrategy(
             inputs=self.inputs.saved(),
             memories={name: rule.memory for name, rule in self._rule_of.items()},
-            schedule=self._portfolio.schedule if self._portfolio else Schedule(),
+            schedule=self._portfolio.schedule if self._portfolio else RebalanceSchedule(),
             states={key: {name: save(x) for name, x in each.state.items()} for key, each in self._owners.items()},
             rolled_into=self._rolled_into,
             warnings=self._warnings,
@@ -291,9 +293,13 @@ class StrategyHost:
         before, book, saved = old._desk.book, self._desk.book, unpack(pack(old.saved()), SavedStrategy)
         saved.checks_series = self._checks_series
         if rebalances(before, book):
-            saved.schedule = Schedule()
+            saved.schedule = RebalanceSchedule()
         if strategy_of(before) != strategy_of(book):
-            saved.schedule, was, now = Schedule(), old.inputs.arguments, declared_state.declared(self.inputs.arguments)
+            saved.schedule, was, now = (
+                RebalanceSchedule(),
+                old.inputs.arguments,
+                declared_state.declared(self.inputs.arguments),
+            )
             saved.memories = {name: rule.memory_after_edit() for name, rule in old._rule_of.items()}
             kept = [name for name in declared_state.declared(was) if declared_state.is_alike(was[name], now.get(name))]
             saved.states = {key: {name: each[name] for name in kept} for key, each in saved.states.items()}

@@ -12,7 +12,7 @@ from quorum.agents.goals.adoption import PERCENTS
 from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE
 from quorum.series.define import REMOVE, Want
-from quorum.strategies.host.errors import AnswerError
+from quorum.strategies.host.errors import StrategyAnswerError
 
 MAX_MINUTES = 10_000_000
 MAX_LEGS = 50
@@ -44,7 +44,7 @@ def checked(answer: Any) -> Want:
     fields: tuple[Any, ...] = answer if type(answer) is Want else Want(answer)
     position, *terms, reason, at, quantity = fields
     if not (isinstance(position, float | Real | np.bool_) and isinstance(reason, str)):
-        raise AnswerError(
+        raise StrategyAnswerError(
             f"the strategy returned a {type(position).__name__} that is not a position; return LONG, SHORT, FLAT, a"
             " number between them, Want(position, reason=text), or a list of these"
         )
@@ -54,13 +54,13 @@ def checked(answer: Any) -> Want:
                 (isinstance(term, (float, Real)) and low <= float(term) <= high)
                 or (term == REMOVE and name in _REMOVABLE)
             ):
-                raise AnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
+                raise StrategyAnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
             terms[n] = float(term)
     want = Want._make((float(position), *terms, reason, at, _checked_quantity(quantity)))
     if want.quantity == 0.0:  # as when half of one share is rounded down
         want = want._replace(position=0.0, quantity=None)
     if problem := _contradiction(want):
-        raise AnswerError(f"the strategy returned {problem}")
+        raise StrategyAnswerError(f"the strategy returned {problem}")
     return want
 
 
@@ -68,7 +68,7 @@ def _checked_quantity(quantity: Any) -> float | None:
     if quantity is None:
         return None
     if not (isinstance(quantity, Real) and (quantity == 0 or MIN_SIZE <= float(quantity) <= MAX_SIZE)):
-        raise AnswerError(
+        raise StrategyAnswerError(
             f"the strategy returned {quantity} as its quantity, which must be a number of 0 or more; for a short"
             " position, write Want(SHORT, quantity=...)"
         )
@@ -85,7 +85,9 @@ def as_fractions(wants: list[Want]) -> tuple[list[Want], float | None]:
     if not quantities:
         return wants, None
     if any(want.position and not want.quantity for want in wants):
-        raise AnswerError("the rule returned a `quantity` for only some of its positions; give one to all but FLAT")
+        raise StrategyAnswerError(
+            "the rule returned a `quantity` for only some of its positions; give one to all but FLAT"
+        )
 
     most = max(quantities)
     size = next(abs(want.position) for want in wants if want.quantity == most)

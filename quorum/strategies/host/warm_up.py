@@ -18,11 +18,13 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionTaken
 from quorum.strategies.host.errors import described
-from quorum.strategies.host.inputs import Inputs, Learned, SavedInputs
+from quorum.strategies.host.inputs import Learned, SavedInputs, StrategyInputs
 from quorum.strategies.host.playback import Playback
 
 
-def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[CorporateActionTaken], now: int) -> SavedInputs:
+def learned(
+    inputs: StrategyInputs, frames: Iterable[Frame], actions: Sequence[CorporateActionTaken], now: int
+) -> SavedInputs:
     """Run a strategy's indicators over split-adjusted past data, and return their state.
 
     Raises ValueError if one fails.
@@ -39,9 +41,11 @@ def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[Corporate
         raise ValueError(described(error)) from None
     past.inputs.published.read_archive(now)
     saved = past.inputs.saved()
-    for holding in past.desk.listed:  # a delisted instrument counts as never listed, so that its id can return
-        if any(at >= holding.market.priced_at for kind, at in holding.market.actions.items() if kind in DELISTINGS):
-            del saved.instruments[holding.name]
+    for instrument in past.desk.listed:  # a delisted instrument counts as never listed, so that its id can return
+        if any(
+            at >= instrument.market.priced_at for kind, at in instrument.market.actions.items() if kind in DELISTINGS
+        ):
+            del saved.instruments[instrument.name]
     return saved
 
 
@@ -55,13 +59,13 @@ def in_latest_shares(actions: Sequence[CorporateActionTaken]) -> Iterator[Corpor
             yield replace(each, per_share=each.per_share / shares.get(each.key, 1.0))
 
 
-def adopt(inputs: Inputs, series: bytes) -> str:
+def adopt(inputs: StrategyInputs, series: bytes) -> str:
     """Load precomputed indicator state, the encoded `SavedInputs` in `series`, into a strategy's `inputs`.
 
     An instrument takes it only if that shortens its warm-up or lengthens its history. Return why the state could not be
     used, or an empty string.
     """
-    own, trial = inputs.saved(), Inputs(inputs.desk, inputs.parameters)
+    own, trial = inputs.saved(), StrategyInputs(inputs.desk, inputs.parameters)
     try:
         trial.restore(given := unpack(series, SavedInputs))
         fits = given.bar_s == own.bar_s and all([*x.values] == inputs.graph.keys for x in given.instruments.values())
@@ -88,7 +92,7 @@ def _length(learned: Learned) -> int:
     return sum(map(len, (*learned.history.values(), *learned.rows.values())))
 
 
-def _joined(inputs: Inputs, past: Learned, own: Learned) -> Learned:
+def _joined(inputs: StrategyInputs, past: Learned, own: Learned) -> Learned:
     """Return the past without the longer bars that are over, which a rule must not answer. The position stays."""
     graph, now_s = inputs.graph, inputs.desk.now // NS_PER_S
     held = {key: own.values[key] for key, node in zip(graph.keys, graph.nodes, strict=True) if node.kind == "position"}

@@ -15,8 +15,8 @@ import msgspec
 from quorum.ledger.money import CENT, ONE, ZERO, floor_to_step, plain
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole, role_name
-from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
-from quorum.testkit.conformance.transcript import OVERDUE, Order
+from quorum.testkit.conformance.stage import QUOTE_EVERY_S, ConformanceStage
+from quorum.testkit.conformance.transcript import OVERDUE, ObservedOrder
 
 LOTS = 10
 FAR, AWAY = Decimal("0.5"), Decimal("1.02")
@@ -29,7 +29,7 @@ QUOTED, THIN = 5, 1
 """Quoted size, in order quantities. The paper executor takes a tenth of a quote, so it fills in two parts or in ten."""
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
+class ConformanceSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings of a conformance run."""
 
     price: Decimal
@@ -47,7 +47,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 class Player:
     """Sends test orders in a book's first instrument to an executor, and waits for its reports."""
 
-    def __init__(self, stage: Stage, settings: Settings, on_scenario: Callable[[str], None]) -> None:
+    def __init__(
+        self, stage: ConformanceStage, settings: ConformanceSettings, on_scenario: Callable[[str], None]
+    ) -> None:
         """`on_scenario` is called with the name of each scenario."""
         self.stage, self.settings, self.seen, self._on_scenario = stage, settings, stage.seen, on_scenario
         self.instrument = self.seen.book.instruments[0]
@@ -89,7 +91,7 @@ class Player:
         self.stage.report()
         self._is_batching = False
 
-    def order(self, side: str, times: int = 1, **fields: Any) -> Order:  # noqa: ANN401 - the order's own fields
+    def order(self, side: str, times: int = 1, **fields: Any) -> ObservedOrder:  # noqa: ANN401 - the order's own fields
         """Send an order, by default at the market, and return it. `times` above 1 sends duplicates with the same id."""
         defaults = {
             "quantity": self.quantity,
@@ -101,11 +103,11 @@ class Player:
             self.stage.send(self._scenario, OrderRequested, times, side=side, **(defaults | fields))
         return self.seen.orders[-1]
 
-    def limit(self, share: Decimal, **fields: Any) -> Order:  # noqa: ANN401
+    def limit(self, share: Decimal, **fields: Any) -> ObservedOrder:  # noqa: ANN401
         """Send a limit order to buy at a share of the price."""
         return self.order("buy", order_type="limit", limit_price=self.at(share), **fields)
 
-    def exit(self, order_type: str = "market", **fields: Any) -> Order:  # noqa: ANN401
+    def exit(self, order_type: str = "market", **fields: Any) -> ObservedOrder:  # noqa: ANN401
         """Send a reduce-only order to sell."""
         role = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "take_profit"}[order_type]
         return self.order("sell", order_type=order_type, role=role, reduce_only=True, **fields)
@@ -116,7 +118,7 @@ class Player:
         times: int = 1,
         stop_price: Decimal | None = None,
         **fields: Any,  # noqa: ANN401
-    ) -> Order:
+    ) -> ObservedOrder:
         """Send a buy order together with its stop and take-profit, and return the buy order.
 
         The stop is at `stop_price`, or else at a fixed distance; the take-profit is given in percent. The order's
@@ -130,13 +132,13 @@ class Player:
             self.exit("take_profit", trigger_pct=plain(100 * DISTANCE), **guard)
             return self.order("buy", quantity=quantity, max_notional=notional, **fields)
 
-    def cancel(self, *orders: Order | str, times: int = 1, reason: str = "conformance") -> None:
+    def cancel(self, *orders: ObservedOrder | str, times: int = 1, reason: str = "conformance") -> None:
         """Cancel orders or ids, sending each request `times` over."""
         with self.batch():
             for id in (each if isinstance(each, str) else each.request.id for each in orders):
                 self.stage.send(self._scenario, CancelRequested, times, order=id, reason=reason)
 
-    def move(self, entry: Order, role: OrderRole, price: Decimal) -> None:
+    def move(self, entry: ObservedOrder, role: OrderRole, price: Decimal) -> None:
         """Move an entry's stop or take-profit, as `role` says, to `price`.
 
         The new order is sent first, and the old one is canceled once the new one is accepted.
@@ -147,7 +149,7 @@ class Player:
         if self.until(lambda: new.steps) and not new.has_ended:
             self.cancel(old.id, reason=f"the {role_name(role)} has moved")
 
-    def reach(self, entry: Order, direction: int) -> None:
+    def reach(self, entry: ObservedOrder, direction: int) -> None:
         """Move the test price past an entry's stop (`direction` -1) or take-profit (1), then close the position.
 
         Sets `follows_quotes` to whether that order traded. A real venue ignores the test's quotes, so it does not.
@@ -190,7 +192,7 @@ class Player:
         self.until(self._have_all_ended)
         self._cancel_open(self.seen.orders, OVERDUE)
 
-    def _cancel_open(self, orders: Iterable[Order], reason: str) -> None:
+    def _cancel_open(self, orders: Iterable[ObservedOrder], reason: str) -> None:
         if still_open := [each for each in orders if not (each.cancel or each.has_ended)]:
             self.cancel(*still_open, reason=reason)
             self.until(self._have_all_ended)

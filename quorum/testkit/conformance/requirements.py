@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.dialects import plain_key
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
-from quorum.testkit.conformance.transcript import OVERDUE, Breach, Order, Step, Transcript
+from quorum.testkit.conformance.transcript import OVERDUE, Breach, ObservedOrder, OrderStep, Transcript
 
 RESTART = "restart"
 """Name of the scenario that has its own requirement."""
@@ -31,10 +31,10 @@ CROSSING_NS = 1 * NS_PER_S
 SLIPPAGE, SLIPPAGE_TICKS = Decimal("0.005"), Decimal(2)
 """How far a fill may be from its trigger: this share of the price plus this many ticks."""
 Check = Callable[[Transcript], Iterator[Breach]]
-REQUIREMENTS: dict[str, tuple[Check, Callable[[Order], object] | None]] = {}
+REQUIREMENTS: dict[str, tuple[Check, Callable[[ObservedOrder], object] | None]] = {}
 
 
-class Finding(msgspec.Struct, frozen=True):
+class RequirementResult(msgspec.Struct, frozen=True):
     """The result of one requirement."""
 
     requirement: str
@@ -43,7 +43,7 @@ class Finding(msgspec.Struct, frozen=True):
     breaches: list[Breach]
 
 
-def judge(seen: Transcript) -> list[Finding]:
+def judge(seen: Transcript) -> list[RequirementResult]:
     """Check an executor's transcript against each requirement of its contract, and return a finding for each.
 
     An unreadable record stops the test, so then only the requirement `readable` is checked.
@@ -54,11 +54,11 @@ def judge(seen: Transcript) -> list[Finding]:
         breaches = list(check(seen)) if applies else []
         is_shown = seen.has_restarted if check is _restart else shown_by is None or any(map(shown_by, seen.orders))
         result: Literal["kept", "not shown"] = "kept" if applies and is_shown else "not shown"
-        findings.append(Finding(name, check.__doc__ or "", "broken" if breaches else result, breaches))
+        findings.append(RequirementResult(name, check.__doc__ or "", "broken" if breaches else result, breaches))
     return findings
 
 
-def _requirement(name: str, shown_by: Callable[[Order], object] | None = None) -> Callable[[Check], Check]:
+def _requirement(name: str, shown_by: Callable[[ObservedOrder], object] | None = None) -> Callable[[Check], Check]:
     """Register a check. With `shown_by`, it counts as tested only if that is true of some order."""
     return lambda check: REQUIREMENTS.setdefault(name, (check, shown_by))[0]
 
@@ -142,7 +142,7 @@ def _quantities(seen: Transcript) -> Iterator[Breach]:
             yield step.breach(f"{step.filled} of {quantity} filled, but leaves_quantity is {fill.leaves_quantity}")
 
 
-def _was_canceled(order: Order) -> bool:
+def _was_canceled(order: ObservedOrder) -> bool:
     """Return whether a cancel was sent for an answered order, except in the restart scenario."""
     return bool(order.cancel and order.steps and order.scenario != RESTART)
 
@@ -164,11 +164,11 @@ def _cancels(seen: Transcript) -> Iterator[Breach]:
             yield order.breach("a cancel was requested, but the order is neither canceled nor filled")
 
 
-def _is_unasked(step: Step) -> bool:
+def _is_unasked(step: OrderStep) -> bool:
     return step.order.cancel is None or step.reply.at < step.order.cancel.observed_at
 
 
-def _is_opposed(step: Step) -> bool:
+def _is_opposed(step: OrderStep) -> bool:
     """Return whether the book held the other side before this answer to a stop entry."""
     request, traded = step.order.request, step.answer.quantity if isinstance(step.answer, OrderFilled) else ZERO
     return request.is_stop_entry and step.position * SIGN[request.side] < traded
@@ -184,7 +184,7 @@ def _rests(seen: Transcript) -> Iterator[Breach]:
             yield step.breach("canceled without a request")
 
 
-def _was_sent_late(order: Order) -> bool:
+def _was_sent_late(order: ObservedOrder) -> bool:
     return 0 < order.request.place_by < order.request.observed_at
 
 
@@ -258,7 +258,7 @@ def _closes_nothing_by_a_stop_entry(seen: Transcript) -> Iterator[Breach]:
 @_requirement("closing", lambda order: order.request.reduce_only and order.filled)
 def _stays_until_all_is_closed(seen: Transcript) -> Iterator[Breach]:
     """A reduce-only order stays until the position is closed, even if it arrives before the position."""
-    dropped: dict[Order, Step] = {}
+    dropped: dict[ObservedOrder, OrderStep] = {}
     for step in seen.steps:
         request, answer = step.order.request, step.answer
         if isinstance(answer, OrderFilled) and not request.reduce_only:
@@ -275,7 +275,7 @@ def _stays_until_all_is_closed(seen: Transcript) -> Iterator[Breach]:
 @_requirement("protection", lambda order: order.entry and order.filled)
 def _closes_at_most_its_entry(seen: Transcript) -> Iterator[Breach]:
     """A stop or take-profit closes no more than its entry has filled."""
-    open_by_entry: dict[Order, Decimal] = defaultdict(Decimal)
+    open_by_entry: dict[ObservedOrder, Decimal] = defaultdict(Decimal)
     for step, fill in seen.fills:
         entry = step.order.entry or step.order
         held = open_by_entry[entry]
@@ -287,7 +287,7 @@ def _closes_at_most_its_entry(seen: Transcript) -> Iterator[Breach]:
 @_requirement("trigger", lambda order: order.request.counts_from_fill and order.filled)
 def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
     """A stop or take-profit trades at its trigger: at its distance from the entry's first fill, or at its price."""
-    waiting: dict[Order, bool] = {}
+    waiting: dict[ObservedOrder, bool] = {}
     for step in seen.steps:
         order, answer = step.order, step.answer
         if order.request.order_type in ("stop", "take_profit"):
@@ -303,7 +303,7 @@ def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
 @_requirement("rest", lambda order: order.filled and order.entry and order.entry.filled < order.entry.request.quantity)
 def _cancels_the_rest_of_the_entry(seen: Transcript) -> Iterator[Breach]:
     """Once a stop or take-profit trades, the rest of its entry is canceled."""
-    traded_at: dict[Order, int] = {}
+    traded_at: dict[ObservedOrder, int] = {}
     for step, fill in seen.fills:
         if step.order.entry:
             traded_at.setdefault(step.order.entry, fill.occurred_at)
@@ -321,7 +321,7 @@ def _keeps_to_max_notional(seen: Transcript) -> Iterator[Breach]:
             yield step.breach(f"{step.filled} at {fill.price} are worth {notional}, more than max_notional {limit}")
 
 
-def _stopped_entry(stop: Order) -> Order | None:
+def _stopped_entry(stop: ObservedOrder) -> ObservedOrder | None:
     """Return the entry of a stop that has a fixed price."""
     return stop.entry if stop.request.order_type == "stop" and stop.request.trigger_price is not None else None
 
@@ -335,14 +335,14 @@ def _opens_nothing_beyond_its_stop(seen: Transcript) -> Iterator[Breach]:
                 yield step.breach(f"opened at {fill.price}, but its stop was at {stop.request.trigger_price}")
 
 
-def _trigger(seen: Transcript, order: Order) -> Decimal | None:
+def _trigger(seen: Transcript, order: ObservedOrder) -> Decimal | None:
     """Return the price at which a stop or take-profit must trade; None if its entry has not filled."""
     if order.entry and order.entry.first_price is None:
         return None
     return level_of(order.request, order.entry.first_price if order.entry else None, seen.book.instruments[0].tick_size)
 
 
-def _passed(seen: Transcript, order: Order, price: Decimal) -> Decimal:
+def _passed(seen: Transcript, order: ObservedOrder, price: Decimal) -> Decimal:
     """Return how far a price is beyond an order's trigger: negative if short of it, 0 within the tolerance."""
     if (trigger := _trigger(seen, order)) is None:
         return ZERO

@@ -9,9 +9,9 @@ from decimal import Decimal
 from quorum.schemas.base import NS_PER_S, derived_id
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.execution import OrderRole
-from quorum.testkit.conformance.player import AWAY, BEYOND, DISTANCE, FAR, LOTS, THIN, Player, Settings
+from quorum.testkit.conformance.player import AWAY, BEYOND, DISTANCE, FAR, LOTS, THIN, ConformanceSettings, Player
 from quorum.testkit.conformance.requirements import RESTART
-from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
+from quorum.testkit.conformance.stage import QUOTE_EVERY_S, ConformanceStage
 from quorum.testkit.conformance.transcript import Transcript
 
 EARLY_S, EXPIRES_S, LATE_S = 3, 5, 30
@@ -22,8 +22,8 @@ _SCENARIOS: dict[str, tuple[Scenario, Callable[[Player], bool]]] = {}
 
 
 def play(
-    stage: Stage,
-    settings: Settings,
+    stage: ConformanceStage,
+    settings: ConformanceSettings,
     restart: Callable[[], None] | None = None,
     on_scenario: Callable[[str], None] = lambda _: None,
 ) -> Transcript:

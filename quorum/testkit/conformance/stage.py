@@ -32,16 +32,16 @@ from quorum.streams.transports.kafka.publisher import CONFIRM_S
 from quorum.streams.transports.kafka.reading import bounds
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.progress import processed
-from quorum.testkit.conformance.transcript import Reply, Transcript
+from quorum.testkit.conformance.transcript import ExecutorReport, Transcript
 
 QUOTE_EVERY_S = 0.2
 _FRESH = (ORDERS, *FILL_TOPICS, JOURNAL)
 
 
-class Stage(ABC):
+class ConformanceStage(ABC):
     """Sends orders for a book's first instrument to the book's executor, and collects the answers."""
 
     def __init__(self, book: Book) -> None:
@@ -102,7 +102,7 @@ class Stage(ABC):
         """Run the market for some time, and collect answers meanwhile."""
 
 
-class KafkaStage(Stage):
+class KafkaStage(ConformanceStage):
     """The environment in which an executor is tested, on the Kafka topics of an unused namespace."""
 
     def __init__(self, kafka: Kafka, book: Book) -> None:
@@ -157,7 +157,7 @@ class KafkaStage(Stage):
             self._kafka.name(JOURNAL),
             partition=self._partition,
             value=pack([encode(entry)]),
-            headers=frame_headers(Position({self._book.name: self._seq}, {}), 1),
+            headers=frame_headers(SequencerCheckpoint({self._book.name: self._seq}, {}), 1),
         )
         return entry
 
@@ -179,12 +179,14 @@ class KafkaStage(Stage):
                 if message is not None:
                     self.seen.read(self._read(message))
 
-    def _read(self, message: Message) -> Reply:
+    def _read(self, message: Message) -> ExecutorReport:
         if (error := message.error()) is not None:
             raise KafkaError(f"{message.topic()} cannot be read: {error.str()}")
         partition, offset = cast("int", message.partition()), cast("int", message.offset())
-        record = Record(self._topics[message.topic() or ""], partition, offset, message.timestamp()[1], message.value())
-        return Reply(record, message.key() or b"", time.time_ns())
+        record = RawRecord(
+            self._topics[message.topic() or ""], partition, offset, message.timestamp()[1], message.value()
+        )
+        return ExecutorReport(record, message.key() or b"", time.time_ns())
 
 
 def _check_fresh(kafka: Kafka) -> None:

@@ -18,7 +18,7 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import RecordRefused
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import Intake
 
 OVERDUE = "still open"
@@ -35,10 +35,10 @@ class Breach(msgspec.Struct, frozen=True):
     record: str = ""
 
 
-class Reply(NamedTuple):
+class ExecutorReport(NamedTuple):
     """A report that the tested executor wrote to the topic `fills`, and when it was read, in ns."""
 
-    record: Record
+    record: RawRecord
     key: bytes
     at: int
 
@@ -47,11 +47,11 @@ class Reply(NamedTuple):
         return Breach(order, scenario, text, self.record.place, value)
 
 
-class Step(NamedTuple):
+class OrderStep(NamedTuple):
     """An answer to an order, with the order's status before it, and its filled quantity and the position after it."""
 
-    order: Order
-    reply: Reply
+    order: ObservedOrder
+    reply: ExecutorReport
     answer: OrderAnswer
     status: Status
     filled: Decimal
@@ -62,16 +62,16 @@ class Step(NamedTuple):
 
 
 @dataclass(eq=False)
-class Order:
+class ObservedOrder:
     """A test order and the executor's reports on it. A report that breaks the contract does not change its status."""
 
     request: OrderRequested
     scenario: str
     cancel: CancelRequested | None = None
     """Its first cancel."""
-    entry: Order | None = None
+    entry: ObservedOrder | None = None
     """The entry that it protects."""
-    steps: list[Step] = field(default_factory=list)
+    steps: list[OrderStep] = field(default_factory=list)
     status: Status = "requested"
     filled: Decimal = ZERO
     first_price: Decimal | None = None
@@ -85,7 +85,7 @@ class Order:
     def is_partly_filled(self) -> bool:
         return ZERO < self.filled < self.request.quantity
 
-    def breach(self, text: str, reply: Reply | None = None) -> Breach:
+    def breach(self, text: str, reply: ExecutorReport | None = None) -> Breach:
         id = self.request.id
         return reply.breach(text, id, self.scenario) if reply else Breach(id, self.scenario, text)
 
@@ -96,28 +96,28 @@ class Transcript:
     def __init__(self, book: Book) -> None:
         self.book, self.has_restarted = book, False
         self.sent: list[OrderRequested | CancelRequested] = []
-        self.orders: list[Order] = []
-        self.replies: list[Reply] = []
-        self.steps: list[Step] = []
-        self.fills: list[tuple[Step, OrderFilled]] = []
+        self.orders: list[ObservedOrder] = []
+        self.replies: list[ExecutorReport] = []
+        self.steps: list[OrderStep] = []
+        self.fills: list[tuple[OrderStep, OrderFilled]] = []
         self.unreadable: list[Breach] = []
         self.unmatched: list[Breach] = []
         self.conflicts: list[Breach] = []
         """Answers that repeat an id with other content. A true repeat is dropped, as the sequencer drops it."""
-        self._by_id: dict[str, Order] = {}
+        self._by_id: dict[str, ObservedOrder] = {}
         self._first: dict[str, tuple[OrderAnswer, str]] = {}
 
     def add(self, request: OrderRequested | CancelRequested, scenario: str) -> None:
         """Record that a new order or cancel was sent."""
         self.sent.append(request)
         if isinstance(request, OrderRequested):
-            self.orders.append(self._by_id.setdefault(request.id, Order(request, scenario)))
+            self.orders.append(self._by_id.setdefault(request.id, ObservedOrder(request, scenario)))
             for each in self.orders:  # a stop is sent before its entry
                 each.entry = self._by_id.get(each.request.protects)
         elif order := self._by_id.get(request.order):
             order.cancel = order.cancel or request
 
-    def read(self, reply: Reply) -> None:
+    def read(self, reply: ExecutorReport) -> None:
         """Validate one of the executor's reports as the sequencer would, and apply it to its order.
 
         A report that is invalid, is dated in the future, contradicts an earlier one or names an unknown order is
@@ -143,7 +143,7 @@ class Transcript:
             elif first is content:
                 self.unmatched.append(reply.breach("no such order was requested", answer.order))
 
-    def _apply(self, order: Order, reply: Reply, answer: OrderAnswer) -> None:
+    def _apply(self, order: ObservedOrder, reply: ExecutorReport, answer: OrderAnswer) -> None:
         before, position = order.status, self.steps[-1].position if self.steps else ZERO
         order.status = TRANSITIONS.get((before, type(answer)), before)
         order.is_accepted |= isinstance(answer, OrderAccepted)
@@ -152,7 +152,7 @@ class Transcript:
             order.filled = add(order.filled, answer.quantity)
             order.first_price = answer.price if order.first_price is None else order.first_price
             order.status = "filled" if order.filled >= order.request.quantity else order.status
-        step = Step(order, reply, answer, before, order.filled, position)
+        step = OrderStep(order, reply, answer, before, order.filled, position)
         order.steps.append(step)
         self.steps.append(step)
         if isinstance(answer, OrderFilled):

@@ -19,7 +19,7 @@ EntryKind = Literal["deposit", "trade", "fee", "pnl", "funding", "dividend"]
 
 
 @dataclass(slots=True, eq=False)
-class Order:
+class AcceptedOrder:
     """An order that the venue has accepted."""
 
     number: int
@@ -34,7 +34,7 @@ class Order:
     """Sum of price times quantity over its fills."""
     triggered: bool = False
     forgotten: bool = False
-    sibling: Order | None = field(default=None, repr=False)
+    sibling: AcceptedOrder | None = field(default=None, repr=False)
     """The other half of an OCO pair."""
     is_for_the_day: bool = False
     replaces: int | None = None
@@ -68,7 +68,7 @@ class Order:
 
 
 @dataclass(slots=True)
-class Position:
+class VenuePosition:
     """A position in a market that is not spot. `quantity` and `cost` are negative if it is short."""
 
     quantity: Decimal = ZERO
@@ -95,7 +95,7 @@ class Position:
         return profit
 
 
-class Entry(NamedTuple):
+class BalanceChange(NamedTuple):
     """A change of a balance; positive if the account received it."""
 
     number: int
@@ -107,20 +107,20 @@ class Entry(NamedTuple):
     trade: str
 
 
-class Account:
+class VenueAccount:
     """Balances and positions. Balances change only through `post`, so they always equal the ledger's sums."""
 
     def __init__(self) -> None:
         self.balances: defaultdict[str, Decimal] = defaultdict(Decimal)
-        self.positions: defaultdict[str, Position] = defaultdict(Position)
-        self.ledger: list[Entry] = []
+        self.positions: defaultdict[str, VenuePosition] = defaultdict(VenuePosition)
+        self.ledger: list[BalanceChange] = []
 
     def post(
         self, at: int, kind: EntryKind, currency: str, amount: Decimal, instrument: str = "", trade: str = ""
     ) -> None:
         if amount:
             self.balances[currency] += amount
-            self.ledger.append(Entry(len(self.ledger) + 1, at, kind, currency, amount, instrument, trade))
+            self.ledger.append(BalanceChange(len(self.ledger) + 1, at, kind, currency, amount, instrument, trade))
 
     def liquidation_price(self, market: Market) -> Decimal | None:
         """Return the price at which a perpetual's margin is used up. Other positions are not taken into account."""

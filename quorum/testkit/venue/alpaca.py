@@ -15,11 +15,11 @@ from uuid import UUID
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 from quorum.schemas.events.execution import TimeInForce
 from quorum.schemas.venue import Market, Placement, TradeReport
-from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.broker import ACTIONS_HOUR, Booking, Broker, Dividend, Split, in_new_york, time_on
+from quorum.testkit.venue.account import AcceptedOrder
+from quorum.testkit.venue.broker import ACTIONS_HOUR, Booking, Broker, BrokerDividend, StockSplit, in_new_york, time_on
 from quorum.testkit.venue.dialects import SIZE, error_table
-from quorum.testkit.venue.server import Dialect, Request, ResponseError, Route, Row
-from quorum.testkit.venue.tape import Candle, candles
+from quorum.testkit.venue.server import ExchangeApi, HttpRequest, ResponseError, Route, Row
+from quorum.testkit.venue.tape import TapeCandle, candles
 
 ACCOUNT_ID = "904837e3-3b76-47ec-b432-046db621571b"
 DAY_S = 86_400
@@ -31,7 +31,7 @@ def _error(code: int, text: str) -> ResponseError:
     return ResponseError(code // 100_000, {"code": code, "message": text})
 
 
-class Alpaca(Dialect):
+class Alpaca(ExchangeApi):
     """Simulates Alpaca's trading API and market data API on one host. Market data needs no key."""
 
     engine: Broker
@@ -50,7 +50,7 @@ class Alpaca(Dialect):
         time_in_force=_error(42210000, "time_in_force is not enabled for this account"),
     )
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         if [request.headers.get(f"apca-api-{name}") for name in ("key-id", "secret-key")] != [self.key, self.secret]:
             raise _error(40110000, "request is not authorized")
 
@@ -122,7 +122,7 @@ class Alpaca(Dialect):
         prices: Row = dict(t=_iso(at), bp=float(bid), ap=float(bid + quote.ask - quote.bid))
         return prices | dict.fromkeys(("bs", "as"), int(SIZE))
 
-    def bars_of(self, instrument: str, length_s: int, since_s: int) -> list[Candle]:
+    def bars_of(self, instrument: str, length_s: int, since_s: int) -> list[TapeCandle]:
         """Return unadjusted candles, oldest first, with the unfinished one. Days start at midnight UTC here."""
         return list(candles(self.engine.tape[instrument], length_s, since_s))
 
@@ -143,11 +143,13 @@ class Alpaca(Dialect):
             page.setdefault(ticker, []).append(row)
         return dict(bars=page, next_page_token=str(after) if after < len(found) else None)
 
-    def _bar(self, instrument: str, candle: Candle, length_s: int, adjustment: str) -> Row:
+    def _bar(self, instrument: str, candle: TapeCandle, length_s: int, adjustment: str) -> Row:
         """Return a bar, adjusted for splits on request but never for dividends. A day starts at New York's midnight."""
         day = datetime.fromtimestamp(candle.start_s, UTC).date()
         at = time_on(day) if length_s == DAY_S else candle.start_s * NS_PER_S
-        splits = (each for each in self.engine.actions if isinstance(each, Split) and each.instrument == instrument)
+        splits = (
+            each for each in self.engine.actions if isinstance(each, StockSplit) and each.instrument == instrument
+        )
         since = (s for s in splits if at < time_on(s.ex_date) and time_on(s.ex_date, ACTIONS_HOUR) <= self.engine.now())
         ratio = prod(Decimal(each.new) / each.old for each in since) if adjustment in ("split", "all") else 1
         values = (*candle.prices, candle.turnover / (candle.volume or 1))
@@ -228,7 +230,7 @@ class Alpaca(Dialect):
             raise _error(42210000, f'order is already in "{self.row(order)["status"]}" state')
         return b""
 
-    def row(self, order: Order | None) -> Row:
+    def row(self, order: AcceptedOrder | None) -> Row:
         if order is None:
             raise _error(40410000, "order is not found.")
         p = order.placement
@@ -270,7 +272,7 @@ class Alpaca(Dialect):
         """Yield a dividend, or the removal of a split's old shares, the new ones, and cash in lieu of a fraction."""
         action, day = booking.action, in_new_york(booking.at).date()
         rows: list[Row]
-        if isinstance(action, Dividend):
+        if isinstance(action, BrokerDividend):
             rows = [dict(activity_type="DIV", qty=booking.before, per_share_amount=action.amount)]
             rows[0] |= dict(net_amount=booking.cash, description=f"Cash DIV @ {action.amount}")
         else:
@@ -301,11 +303,11 @@ def _asset_id(ticker: str) -> UUID:
     return UUID(int=int.from_bytes(ticker.encode()[:16]))
 
 
-def _announcement(action: Split | Dividend) -> tuple[str, Row]:
+def _announcement(action: StockSplit | BrokerDividend) -> tuple[str, Row]:
     """Return the type of a corporate action, and its terms."""
-    cusip, paid = "000000000", action.payable if isinstance(action, Dividend) else action.ex_date
+    cusip, paid = "000000000", action.payable if isinstance(action, BrokerDividend) else action.ex_date
     row: Row = dict(ex_date=action.ex_date, record_date=action.ex_date, payable_date=paid, process_date=paid)
-    if isinstance(action, Dividend):
+    if isinstance(action, BrokerDividend):
         return "cash_dividend", row | dict(cusip=cusip, rate=float(action.amount), special=False, foreign=False)
     row |= dict(new_rate=action.new, old_rate=action.old)
     if action.new < action.old:

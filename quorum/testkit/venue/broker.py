@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.venue import Market, Placement
-from quorum.testkit.venue.account import ZERO, Order
-from quorum.testkit.venue.engine import Engine, RejectedError
+from quorum.testkit.venue.account import ZERO, AcceptedOrder
+from quorum.testkit.venue.engine import MatchingEngine, RejectedError
 
 NEW_YORK = ZoneInfo("America/New_York")
 CENT = Decimal("0.01")
@@ -32,7 +32,7 @@ ACTIONS_HOUR = 4
 """Hour in New York at which the day's splits and dividends are booked."""
 
 
-class Session(NamedTuple):
+class TradingDay(NamedTuple):
     """The regular trading hours of one day at the simulated broker."""
 
     opens: int
@@ -41,7 +41,7 @@ class Session(NamedTuple):
     """Time of the close, in nanoseconds since 1970."""
 
 
-class Split(NamedTuple):
+class StockSplit(NamedTuple):
     """A stock split at the simulated broker: on `ex_date`, every `old` shares become `new` shares."""
 
     instrument: str
@@ -50,7 +50,7 @@ class Split(NamedTuple):
     old: int
 
 
-class Dividend(NamedTuple):
+class BrokerDividend(NamedTuple):
     """A cash dividend at the simulated broker: `amount` dollars for each share held at the start of `ex_date`."""
 
     instrument: str
@@ -63,7 +63,7 @@ class Booking(NamedTuple):
     """What a corporate action did to the account: the shares that it applied to, those it left, and the cash paid."""
 
     at: int
-    action: Split | Dividend
+    action: StockSplit | BrokerDividend
     before: Decimal
     after: Decimal
     cash: Decimal
@@ -103,7 +103,7 @@ def time_on(day: date, hour: int = 0, minute: int = 0) -> int:
     return int(datetime(day.year, day.month, day.day, hour, minute, tzinfo=NEW_YORK).timestamp()) * NS_PER_S
 
 
-class Broker(Engine):
+class Broker(MatchingEngine):
     """A simulated US brokerage account in dollars that follows Alpaca's rules, for testing trading code.
 
     Args:
@@ -113,7 +113,7 @@ class Broker(Engine):
         sessions: The trading hours of each day, in order. Without them, the market never closes.
         multiplier: Positions may be worth this multiple of equity. 1 allows no loan and no short sale, and 2 is a
             margin account.
-        **more: Options of the underlying matching `Engine`, such as `unique_ids`.
+        **more: Options of the underlying matching `MatchingEngine`, such as `unique_ids`.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class Broker(Engine):
         balances: Mapping[str, Decimal],
         clock: Callable[[], int] = time.time_ns,
         *,
-        sessions: Sequence[Session] | None = None,
+        sessions: Sequence[TradingDay] | None = None,
         multiplier: int = 1,
         **more: Any,  # noqa: ANN401 - the engine's
     ) -> None:
@@ -131,7 +131,7 @@ class Broker(Engine):
         self.is_elite = False
         """Whether the account may send more than day and good-till-canceled orders."""
         self.unshortable: set[str] = set()
-        self.actions: list[Split | Dividend] = []
+        self.actions: list[StockSplit | BrokerDividend] = []
         """Those that have been announced, past and future."""
         self.bookings: list[Booking] = []
         self.refusals: Counter[str] = Counter()
@@ -139,7 +139,7 @@ class Broker(Engine):
         for session in self.upcoming():
             self.later(session.closes - clock(), self._close)
 
-    def upcoming(self) -> Sequence[Session]:
+    def upcoming(self) -> Sequence[TradingDay]:
         """Return the sessions that have not closed yet."""
         sessions = self.sessions or ()
         return sessions[bisect_right(sessions, self.now(), key=lambda each: each.closes) :]
@@ -196,7 +196,7 @@ class Broker(Engine):
 
     def submit(
         self, placements: Sequence[Placement], *, may_trigger: bool = False, for_the_day: bool = False
-    ) -> list[Order]:
+    ) -> list[AcceptedOrder]:
         """Accept an order, which waits if the market is closed. One `for_the_day` expires at the next close."""
         try:
             for placement in placements:
@@ -217,7 +217,7 @@ class Broker(Engine):
 
         If that time has passed, the split appears in the list of corporate actions, but does not change the account.
         """
-        action = Split(instrument, ex_date, new, old)
+        action = StockSplit(instrument, ex_date, new, old)
         self._announce(action, partial(self._split, action))
 
     def dividend(self, instrument: str, ex_date: date, amount: Decimal, payable: date | None = None) -> None:
@@ -225,24 +225,24 @@ class Broker(Engine):
 
         If the ex-date has passed, the dividend appears in the list of corporate actions, but is not paid.
         """
-        action = Dividend(instrument, ex_date, amount, payable or ex_date)
+        action = BrokerDividend(instrument, ex_date, amount, payable or ex_date)
         self._announce(action, partial(self._go_ex_dividend, action))
 
-    def _announce(self, action: Split | Dividend, apply: Callable[[], None]) -> None:
+    def _announce(self, action: StockSplit | BrokerDividend, apply: Callable[[], None]) -> None:
         self.actions.append(action)
         if (delay_ns := time_on(action.ex_date, ACTIONS_HOUR) - self.clock()) >= 0:
             self.later(delay_ns, apply)
 
-    def _go_ex_dividend(self, action: Dividend) -> None:
+    def _go_ex_dividend(self, action: BrokerDividend) -> None:
         if held := self.position(action.instrument):
             self.later(time_on(action.payable, ACTIONS_HOUR) - self.clock(), partial(self._pay, action, held))
 
-    def _pay(self, action: Dividend, held: Decimal) -> None:
+    def _pay(self, action: BrokerDividend, held: Decimal) -> None:
         cash = (held * action.amount).quantize(CENT)
         self.account.post(self.now(), "dividend", "USD", cash, action.instrument)
         self.bookings.append(Booking(self.now(), action, held, held, cash))
 
-    def _split(self, split: Split) -> None:
+    def _split(self, split: StockSplit) -> None:
         """Restate the position, its mark and its orders. The tape keeps the old price until the next one."""
         name, position = split.instrument, self.account.positions[split.instrument]
         if quote := self.quotes.get(name):
@@ -263,7 +263,7 @@ class Broker(Engine):
             elif (placement.side, placement.order_type) in (("buy", "limit"), ("sell", "stop")):
                 self._replace(order, split)
 
-    def _replace(self, order: Order, split: Split) -> None:
+    def _replace(self, order: AcceptedOrder, split: StockSplit) -> None:
         old = order.placement
         new = replace(
             old,
@@ -282,7 +282,7 @@ class Broker(Engine):
         for order in [each for each in self.resting.values() if each.is_for_the_day]:
             self.end(order, "expired", "day")
 
-    def _match(self, order: Order, *, is_maker: bool) -> None:
+    def _match(self, order: AcceptedOrder, *, is_maker: bool) -> None:
         if self.is_trading(order.placement.instrument):
             super()._match(order, is_maker=is_maker)
 
@@ -299,7 +299,7 @@ class Broker(Engine):
         elif self._reserve(placement, quantity) > self.buying_power:
             raise RejectedError("funds")
 
-    def _affords(self, placement: Placement, quantity: Decimal, price: Decimal, order: Order | None) -> bool:
+    def _affords(self, placement: Placement, quantity: Decimal, price: Decimal, order: AcceptedOrder | None) -> bool:
         """Buying power is checked only when an order arrives, so a gap can leave the account in debt."""
         return order is None or not placement.reduce_only or quantity <= self._closable(placement)
 
@@ -311,5 +311,5 @@ class Broker(Engine):
         return quantity * max(self._price(placement), least)
 
 
-def _restated(price: Decimal, split: Split) -> Decimal:
+def _restated(price: Decimal, split: StockSplit) -> Decimal:
     return (price * split.old / split.new).quantize(CENT, ROUND_DOWN)

@@ -18,9 +18,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
-from quorum.testkit.venue.account import Order
+from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.engine import fee_rates
-from quorum.testkit.venue.server import SIDES, Dialect, Request, ResponseError, Route, Row
+from quorum.testkit.venue.server import SIDES, ExchangeApi, HttpRequest, ResponseError, Route, Row
 from quorum.testkit.venue.tape import candles
 
 T = TypeVar("T")
@@ -46,7 +46,7 @@ def _failure(preview: str, error: str = "") -> ResponseError:
     return ResponseError(200, {"success": False, "error_response": reasons | {"message": "", "error_details": ""}})
 
 
-class Coinbase(Dialect):
+class Coinbase(ExchangeApi):
     """Simulates Coinbase's Advanced Trade API.
 
     Each request needs a JWT for its method and path, signed with Ed25519.
@@ -92,7 +92,7 @@ class Coinbase(Dialect):
             "GET /v2/accounts": ("account", self._wallets),
         }
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         signed, _, signature = request.headers.get("authorization", "").removeprefix("Bearer ").rpartition(".")
         try:
             KEY.public_key().verify(base64.urlsafe_b64decode(signature + "=="), signed.encode())
@@ -237,7 +237,7 @@ class Coinbase(Dialect):
         )
         return {"fills": [*map(self._fill, self.faults.garble(page))], "cursor": cursor}
 
-    def _row(self, order: Order) -> Row:
+    def _row(self, order: AcceptedOrder) -> Row:
         placement, is_ioc = order.placement, order.placement.time_in_force == "ioc"
         kind, name = "MARKET", "market_market_ioc"
         terms: dict[str, object] = {"base_size": f"{placement.quantity:f}"}
@@ -281,7 +281,7 @@ class Coinbase(Dialect):
         }
 
 
-def _status(order: Order) -> str:
+def _status(order: AcceptedOrder) -> str:
     return {"open": "OPEN", "filled": "FILLED"}.get(order.status, "CANCELLED")
 
 

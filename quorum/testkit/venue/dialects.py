@@ -16,9 +16,9 @@ from typing import Any, ClassVar, get_args
 
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.venue import Market, Placement, Quote, TradeReport
-from quorum.testkit.venue.account import Order, Position
+from quorum.testkit.venue.account import AcceptedOrder, VenuePosition
 from quorum.testkit.venue.engine import Why
-from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route, Row
+from quorum.testkit.venue.server import ExchangeApi, HttpRequest, HttpResponse, ResponseError, Route, Row
 from quorum.testkit.venue.tape import candles
 
 D = Decimal
@@ -34,7 +34,7 @@ def error_table(invalid: ResponseError, **others: ResponseError) -> Any:
     return dict.fromkeys(get_args(Why), invalid) | {k: ResponseError(v, b"") for k, v in outages.items()} | others
 
 
-class OneMarket(Dialect):
+class OneMarket(ExchangeApi):
     """The common base of the simulated Bybit, OKX and Hyperliquid APIs, which each offer one market."""
 
     def symbols(self, market: Market) -> tuple[str, ...]:
@@ -57,7 +57,7 @@ class OneMarket(Dialect):
         return self.engine.quotes[self.m.instrument]
 
     @property
-    def position(self) -> Position:
+    def position(self) -> VenuePosition:
         return self.engine.account.positions[self.m.instrument]
 
     def sign(self, *parts: str) -> bytes:
@@ -88,7 +88,7 @@ class OneMarket(Dialect):
 
     def submit(
         self, id: str, side: Any, size: str, limit: Any, trigger: Any, life: str, reduces: object, **more: Any
-    ) -> Order:
+    ) -> AcceptedOrder:
         lives: Row = {"ioc": "ioc"}
         lives |= dict.fromkeys(("postonly", "post_only", "alo"), "post_only")
         placement = Placement(
@@ -129,7 +129,7 @@ class Bybit(OneMarket):
         _bybit(10001), duplicate=_bybit(110072), would_trigger=_bybit(110093), funds=_bybit(110007)
     ) | {"error": _bybit(170146), "rate_limit": _bybit(10006)}
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         at, window, signature = (request.headers[f"x-bapi-{name}"] for name in ("timestamp", "recv-window", "sign"))
         if not -1000 < self.ms - int(at) <= int(window):
             raise _bybit(10002)
@@ -174,7 +174,7 @@ class Bybit(OneMarket):
             "GET /v5/execution/list": ("trades", self.executions),
         }
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         response = super().answer(request)
         result: Any = response and response.body
         if response is None or response.status != 200 or "retCode" in result:
@@ -184,7 +184,7 @@ class Bybit(OneMarket):
             rows = [row | {"symbol": f"{self.m.base}USDT"} for row in result[start : start + PAGE]]
             cursor = str(start + PAGE) if rows and "market" not in request.path else ""
             result = dict(list=rows, nextPageCursor=cursor, category=request.params.get("category"))
-        return Response(200, dict(retCode=0, retMsg="OK", result=result, time=self.ms))
+        return HttpResponse(200, dict(retCode=0, retMsg="OK", result=result, time=self.ms))
 
     def listing(self, p: Row) -> list[Row]:
         sizes = dict(basePrecision=self.m.lot_size, qtyStep=self.m.lot_size, minOrderAmt=5, minNotionalValue=5)
@@ -228,7 +228,7 @@ class Bybit(OneMarket):
             raise _bybit(110001)
         return {}
 
-    def orders(self, p: Row, orders: list[Order]) -> list[Row]:
+    def orders(self, p: Row, orders: list[AcceptedOrder]) -> list[Row]:
         rows = [
             dict(
                 orderId=str(o.number),
@@ -267,7 +267,7 @@ class Okx(OneMarket):
     ALGO = 10**6
     """Added to a stop's number until it triggers."""
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         key, at, signature = (request.headers[f"ok-access-{name}"] for name in ("key", "timestamp", "sign"))
         signed = self.sign(at, request.method, request.path, request.query and f"?{request.query}", request.body)
         if abs(self.ms - datetime.fromisoformat(at).timestamp() * 1000) > 30_000:
@@ -325,12 +325,12 @@ class Okx(OneMarket):
         }
         return {name.replace(" ", " /api/v5/"): route for name, route in routes.items()}
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         response = super().answer(request)
         if response is None or not isinstance(response.body, list):
             return response
         name = self.symbol(self.m.instrument)
-        return Response(200, dict(code="0", data=[row | {"instId": name} for row in response.body]))
+        return HttpResponse(200, dict(code="0", data=[row | {"instId": name} for row in response.body]))
 
     def listing(self, p: Row) -> list[Row]:
         if p["instType"] != ("SPOT" if self.is_spot else "SWAP"):
@@ -364,7 +364,7 @@ class Okx(OneMarket):
     def lookup(self, p: Row) -> list[Row]:
         return [self.row(self.engine.find(p["clOrdId"]) if "clOrdId" in p else self.engine.order(int(p["ordId"])))]
 
-    def row(self, o: Order | None) -> Row:
+    def row(self, o: AcceptedOrder | None) -> Row:
         if o is None:
             raise _okx(51603)
         state = {"open": "live", "filled": "filled"}.get(o.status, "canceled")
@@ -372,7 +372,7 @@ class Okx(OneMarket):
         row["px"] = o.placement.limit_price or ""
         return row | {"state": state, "algoClOrdId" if o.placement.trigger_price else "clOrdId": o.placement.id}
 
-    def algo(self, o: Order | None) -> Row:
+    def algo(self, o: AcceptedOrder | None) -> Row:
         row = self.row(o)
         del row["accFillSz"]
         row["slTriggerPx"] = o and o.placement.trigger_price
@@ -405,7 +405,7 @@ class Hyperliquid(OneMarket):
 
         return ccxt.hyperliquid({"privateKey": self.secret})
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         """Raise ResponseError unless a request's action has the API wallet's signature.
 
         Queries need none. Signatures are deterministic (RFC 6979), so the check signs the action again and compares.
@@ -454,7 +454,7 @@ class Hyperliquid(OneMarket):
         }
         return {f"POST {name}": route for name, route in routes.items()}
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         return super().answer(request._replace(path=request.params.get("action", request.params).get("type")))
 
     @property
@@ -512,7 +512,9 @@ class Hyperliquid(OneMarket):
     def open_orders(self, _: Row) -> list[Row]:
         rows: list[Row] = []
         for o in self.engine.open_orders():
-            children = [self.row(Order(-o.number, o.placement.attached, o.at, o.at, 0))] if o.placement.stop_id else []
+            children = (
+                [self.row(AcceptedOrder(-o.number, o.placement.attached, o.at, o.at, 0))] if o.placement.stop_id else []
+            )
             rows += [*children, self.row(o) | dict(children=children)]
         return rows
 
@@ -529,7 +531,7 @@ class Hyperliquid(OneMarket):
         status, at = o.status.replace("expired", "marginCanceled"), o.updated_at // NS_PER_MS
         return dict(status="order", order=dict(order=self.row(o), status=status, statusTimestamp=at))
 
-    def row(self, o: Order) -> Row:
+    def row(self, o: AcceptedOrder) -> Row:
         row: Row = dict(coin=self.coin, oid=o.number, cloid=f"0x{o.placement.id}", origSz=o.placement.quantity)
         trigger = o.placement.trigger_price
         row |= dict(limitPx=o.placement.limit_price, isTrigger=o.awaits_trigger, triggerPx=trigger or "0.0")

@@ -21,7 +21,7 @@ from quorum.schemas.venue import (
     Refusal,
     TradeReport,
 )
-from quorum.testkit.venue.engine import Engine, RejectedError, Why
+from quorum.testkit.venue.engine import MatchingEngine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class DirectVenue(Venue):
     Several adapters may share one engine.
     """
 
-    def __init__(self, engine: Engine, faults: Faults | None = None) -> None:
+    def __init__(self, engine: MatchingEngine, faults: Faults | None = None) -> None:
         self.engine, self.faults = engine, faults or Faults(engine)
         self.instruments: Sequence[Instrument] = [
             Instrument(id=key, kind="spot" if market.kind == "margin" else market.kind, multiplier=market.multiplier)

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.events.execution import Auction, Side
 from quorum.schemas.venue import FundingReport, Holdings, Market, Placement, Quote, TradeReport
-from quorum.testkit.venue.account import UNIT, ZERO, Account, Order, Status
+from quorum.testkit.venue.account import UNIT, ZERO, AcceptedOrder, Status, VenueAccount
 from quorum.testkit.venue.tape import Print
 
 Why = Literal[
@@ -50,7 +50,7 @@ class RejectedError(Exception):
         self.why = why
 
 
-class Engine:
+class MatchingEngine:
     """A venue with one account. Markets are keyed by `Market.instrument`, and need `set_price` before they trade.
 
     `fee_in` is `quote`, `received` (a spot buy pays in the coin), or a third currency that is worth `fee_price`.
@@ -70,12 +70,12 @@ class Engine:
         self.markets = {market.instrument: market for market in markets}
         self.clock, self.fee_in, self.fee_price, self.unique_ids = clock, fee_in, fee_price, unique_ids
         self.lock = RLock()
-        self.account = Account()
+        self.account = VenueAccount()
         self.quotes: dict[str, Quote] = {}
         self.tape: dict[str, deque[Print]] = {name: deque(maxlen=TAPE_LENGTH) for name in self.markets}
-        self.orders: dict[int, Order] = {}
+        self.orders: dict[int, AcceptedOrder] = {}
         """Every order ever accepted, also those that queries do not show."""
-        self.resting: dict[int, Order] = {}
+        self.resting: dict[int, AcceptedOrder] = {}
         self.fills: list[TradeReport] = []
         self.payments: list[FundingReport] = []
         self.rates: dict[str, list[tuple[int, Decimal]]] = {name: [] for name in self.markets}
@@ -88,7 +88,7 @@ class Engine:
         self.cut_off: Auction | None = None
         """The auction that takes no more orders and no cancels."""
         self._depth: dict[str, Decimal | None] = {}
-        self._by_id: dict[str, Order] = {}
+        self._by_id: dict[str, AcceptedOrder] = {}
         self._due: list[tuple[int, Callable[[], object]]] = []
         self._frozen_at: int | None = None
         for currency, amount in balances.items():
@@ -140,7 +140,7 @@ class Engine:
                     self._execute(order, order.left if depth is None else min(order.left, depth), price, is_maker=False)
                 self.end(order, "canceled", "auction")
 
-    def submit(self, placements: Sequence[Placement], *, may_trigger: bool = False) -> list[Order]:
+    def submit(self, placements: Sequence[Placement], *, may_trigger: bool = False) -> list[AcceptedOrder]:
         """Accept one order or a one-cancels-other pair, and fill what can trade now.
 
         Raises RejectedError. With `may_trigger`, a stop is accepted even if the price has already passed its trigger.
@@ -156,7 +156,7 @@ class Engine:
                 self._match(order, is_maker=False)
         return orders
 
-    def cancel(self, order: Order) -> bool:
+    def cancel(self, order: AcceptedOrder) -> bool:
         """Cancel an order and its OCO sibling. Return False if it had already ended, or is past its cut-off."""
         if order.status != "open" or order.placement.time_in_force == self.cut_off:
             return False
@@ -165,7 +165,7 @@ class Engine:
             self.end(order.sibling, "canceled")
         return True
 
-    def amend(self, order: Order | None, quantity: Decimal, trigger: Decimal | None) -> bool:
+    def amend(self, order: AcceptedOrder | None, quantity: Decimal, trigger: Decimal | None) -> bool:
         """Change a stop in place. Return False if none is waiting. Raises RejectedError."""
         if order is None or order.status != "open" or not order.awaits_trigger:
             return False
@@ -178,11 +178,11 @@ class Engine:
         order.placement, order.updated_at = placement, self.now()
         return True
 
-    def end(self, order: Order, status: Status, reason: str = "") -> None:
+    def end(self, order: AcceptedOrder, status: Status, reason: str = "") -> None:
         if self.resting.pop(order.number, None):
             order.status, order.reason, order.updated_at = status, reason, self.now()
 
-    def fill(self, order: Order, quantity: Decimal | None = None) -> None:
+    def fill(self, order: AcceptedOrder, quantity: Decimal | None = None) -> None:
         """Fill an open order at its own price, as if the market had touched it for a moment."""
         placement = order.placement
         order.triggered = placement.trigger_price is not None
@@ -198,7 +198,7 @@ class Engine:
             id = str(len(self.account.ledger))
             self.payments.append(FundingReport(id=id, instrument=instrument, amount=amount, at=at))
 
-    def trade_manually(self, instrument: str, side: Side, quantity: Decimal, prefix: str = "web_") -> Order:
+    def trade_manually(self, instrument: str, side: Side, quantity: Decimal, prefix: str = "web_") -> AcceptedOrder:
         """Trade at the quote, as the owner might on the venue's website. The order expires if funds are lacking."""
         id = f"{prefix}{len(self.orders) + 1}"
         order = self._accept(
@@ -232,25 +232,25 @@ class Engine:
         for order in self.orders.values():
             order.forgotten |= order.status != "open" and (filled or not order.filled)
 
-    def is_visible(self, order: Order) -> bool:
+    def is_visible(self, order: AcceptedOrder) -> bool:
         return not order.forgotten and order.visible_at <= self.clock()
 
-    def find(self, client_id: str) -> Order | None:
+    def find(self, client_id: str) -> AcceptedOrder | None:
         """Return the newest order with a client id, if queries show it."""
         order = self._by_id.get(client_id)
         return order if order and self.is_visible(order) else None
 
-    def order(self, number: int) -> Order | None:
+    def order(self, number: int) -> AcceptedOrder | None:
         order = self.orders.get(number)
         return order if order and self.is_visible(order) else None
 
-    def open_orders(self, instrument: str = "") -> list[Order]:
+    def open_orders(self, instrument: str = "") -> list[AcceptedOrder]:
         return self._shown(self.resting, instrument)
 
-    def all_orders(self, instrument: str = "") -> list[Order]:
+    def all_orders(self, instrument: str = "") -> list[AcceptedOrder]:
         return self._shown(self.orders, instrument)
 
-    def _shown(self, orders: dict[int, Order], instrument: str) -> list[Order]:
+    def _shown(self, orders: dict[int, AcceptedOrder], instrument: str) -> list[AcceptedOrder]:
         return [
             each for each in orders.values() if instrument in ("", each.placement.instrument) and self.is_visible(each)
         ]
@@ -285,7 +285,7 @@ class Engine:
             liquidation_prices={name: limit for name, limit in limits.items() if limit},
         )
 
-    def locked(self, currency: str, without: Order | None = None) -> Decimal:
+    def locked(self, currency: str, without: AcceptedOrder | None = None) -> Decimal:
         """Return the amount of a currency that open orders and the margin of positions tie up.
 
         An OCO pair locks the larger of its two amounts. The order `without` and its OCO sibling are not counted.
@@ -334,9 +334,11 @@ class Engine:
         if not self._affords(placement, placement.quantity, self._price(placement), None):
             raise RejectedError("funds")
 
-    def _accept(self, placement: Placement) -> Order:
+    def _accept(self, placement: Placement) -> AcceptedOrder:
         now = self.now()
-        order = Order(len(self.orders) + 1, placement, now, now, self.clock() + self.hide_ns if self.hide_ns else 0)
+        order = AcceptedOrder(
+            len(self.orders) + 1, placement, now, now, self.clock() + self.hide_ns if self.hide_ns else 0
+        )
         self.orders[order.number] = self.resting[order.number] = self._by_id[placement.id] = order
         return order
 
@@ -372,7 +374,7 @@ class Engine:
         currency, fee = self._fee(placement, quantity, price, is_maker=False)
         return market.quote, quantity * price + (fee if currency == market.quote else ZERO)
 
-    def _affords(self, placement: Placement, quantity: Decimal, price: Decimal, order: Order | None) -> bool:
+    def _affords(self, placement: Placement, quantity: Decimal, price: Decimal, order: AcceptedOrder | None) -> bool:
         if placement.reduce_only and self.markets[placement.instrument].locks_position:
             others = (o for o in self.resting.values() if o is not order and o.placement.side == placement.side)
             locked = sum(each.left for each in others if each.placement.instrument == placement.instrument)
@@ -396,7 +398,7 @@ class Engine:
             if order.placement.instrument == instrument and order.status == "open" and market.status == "trading":
                 self._match(order, is_maker=is_maker)
 
-    def _match(self, order: Order, *, is_maker: bool) -> None:
+    def _match(self, order: AcceptedOrder, *, is_maker: bool) -> None:
         placement = order.placement
         if placement.is_for_auction:
             return
@@ -415,7 +417,7 @@ class Engine:
         if placement.time_in_force == "ioc" and self.markets[placement.instrument].has_ioc:
             self.end(order, "expired", "ioc")
 
-    def _execute(self, order: Order, quantity: Decimal, price: Decimal, *, is_maker: bool) -> None:
+    def _execute(self, order: AcceptedOrder, quantity: Decimal, price: Decimal, *, is_maker: bool) -> None:
         placement = order.placement
         if self._reduces(placement):
             quantity = min(quantity, self._closable(placement))
@@ -432,7 +434,7 @@ class Engine:
         elif self._reduces(placement) and not self._closable(placement):
             self.end(order, "expired", "reduce_only")
 
-    def _settle(self, order: Order, quantity: Decimal, price: Decimal, *, is_maker: bool) -> None:
+    def _settle(self, order: AcceptedOrder, quantity: Decimal, price: Decimal, *, is_maker: bool) -> None:
         placement, at, id = order.placement, self.now(), str(len(self.fills) + 1)
         name, change = placement.instrument, quantity * _sign(placement)
         market = self.markets[name]

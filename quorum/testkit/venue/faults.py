@@ -12,8 +12,8 @@ from random import Random
 from typing import Literal, NamedTuple, TypeVar, get_args
 
 from quorum.schemas.base import NS_PER_S
-from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.engine import Engine, RejectedError
+from quorum.testkit.venue.account import AcceptedOrder
+from quorum.testkit.venue.engine import MatchingEngine, RejectedError
 
 T = TypeVar("T")
 Call = Literal["place", "cancel", "orders", "trades", "account", "public"]
@@ -63,7 +63,7 @@ class _Planned(NamedTuple):
 class Faults:
     """Injects failures into requests to the test venue. `rates` gives each fault's probability per private request."""
 
-    def __init__(self, engine: Engine, rates: Mapping[Fault, float] | None = None, seed: int = 0) -> None:
+    def __init__(self, engine: MatchingEngine, rates: Mapping[Fault, float] | None = None, seed: int = 0) -> None:
         self.engine, self.rates = engine, dict(rates or {})
         self.struck: Counter[Fault] = Counter()
         self._random = Random(seed)  # noqa: S311 - it must be reproducible
@@ -101,7 +101,7 @@ class Faults:
             finally:
                 self._current, engine.hide_ns = None, 0
 
-    def cancel(self, order: Order | None) -> bool:
+    def cancel(self, order: AcceptedOrder | None) -> bool:
         """Cancel an order from within `run`. Return False if there is none, or a fill gets there first."""
         if self._current == "fill_during_cancel" and order and order.status == "open":
             self.engine.fill(order)

@@ -13,8 +13,8 @@ from uuid import UUID
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
-from quorum.testkit.venue.account import ZERO, Order
-from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route, Row
+from quorum.testkit.venue.account import ZERO, AcceptedOrder
+from quorum.testkit.venue.server import ExchangeApi, HttpRequest, HttpResponse, ResponseError, Route, Row
 from quorum.testkit.venue.tape import candles
 
 PAGE = 50
@@ -46,7 +46,7 @@ MESSAGES: dict[Any, str] = {
 }
 
 
-class Kraken(Dialect):
+class Kraken(ExchangeApi):
     """Simulates Kraken's spot API. Each request needs a higher nonce than the one before."""
 
     ERRORS: ClassVar = {why: ResponseError(200, {"error": [text]}) for why, text in MESSAGES.items()}
@@ -78,13 +78,13 @@ class Kraken(Dialect):
             for name, each in routes.items()
         }
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         response = super().answer(request)
         if response and isinstance(response.body, dict) and "error" not in response.body:
-            return Response(200, {"error": [], "result": response.body})
+            return HttpResponse(200, {"error": [], "result": response.body})
         return response
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         nonce = str(request.params["nonce"])
         signed = request.path.encode() + hashlib.sha256((nonce + request.body).encode()).digest()
         signature = base64.b64encode(hmac.digest(base64.b64decode(self.secret), signed, "sha512")).decode()
@@ -183,7 +183,7 @@ class Kraken(Dialect):
             raise _error("EOrder:Unknown order")
         return {"count": 1}
 
-    def _orders(self, params: Row, *, is_open: bool) -> list[Order]:
+    def _orders(self, params: Row, *, is_open: bool) -> list[AcceptedOrder]:
         wanted, orders = _client_id(params), reversed(self.engine.all_orders())
         return [each for each in orders if (each.status == "open") == is_open and wanted in ("", each.placement.id)]
 
@@ -205,10 +205,10 @@ class Kraken(Dialect):
         rows = {_txid("T", int(each.id)): self._trade(each) for each in self.faults.garble(page)}
         return {"trades": rows, "count": len(trades)}
 
-    def _rows(self, orders: list[Order]) -> Row:
+    def _rows(self, orders: list[AcceptedOrder]) -> Row:
         return {_txid("O", order.number): self._row(order) for order in orders}
 
-    def _row(self, order: Order) -> Row:
+    def _row(self, order: AcceptedOrder) -> Row:
         placement = order.placement
         pair, kind = _altname(self.engine.markets[placement.instrument]), TYPE_NAMES[placement.order_type]
         price = placement.trigger_price or placement.limit_price

@@ -13,10 +13,10 @@ from typing import ClassVar
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement
-from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.engine import Engine, RejectedError, Why
+from quorum.testkit.venue.account import AcceptedOrder
+from quorum.testkit.venue.engine import MatchingEngine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, Faults
-from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route, Row
+from quorum.testkit.venue.server import ExchangeApi, HttpRequest, HttpResponse, ResponseError, Route, Row
 
 LOGIN = 1234567
 OFFSET_S = 7200
@@ -42,7 +42,7 @@ FUNCTIONS: dict[str, Call] = {
 }
 
 
-class MetaTrader(Dialect):
+class MetaTrader(ExchangeApi):
     """Simulates the MetaTrader bridge and its terminal. `key` is the bridge's access token."""
 
     secret = ""
@@ -54,7 +54,7 @@ class MetaTrader(Dialect):
         "maintenance": OFFLINE,
     }
 
-    def __init__(self, engine: Engine, faults: Faults) -> None:
+    def __init__(self, engine: MatchingEngine, faults: Faults) -> None:
         super().__init__(engine, faults)
         engine.unique_ids = "none"
         self.labels: dict[int, Row] = {}
@@ -69,7 +69,7 @@ class MetaTrader(Dialect):
         routes: dict[str, Route] = {f"POST /mt5/{name}": (call, self._call) for name, call in FUNCTIONS.items()}
         return routes | {"REMOVE /mt5/order_send": ("cancel", self._call)}
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         is_cancel = re.search(rf'"action":\s*{REMOVE}\b', request.body)  # faults tell cancels from orders by route
         response = super().answer(request._replace(method="REMOVE") if is_cancel else request)
         if response and isinstance(response.body, dict):
@@ -78,7 +78,7 @@ class MetaTrader(Dialect):
             )
         return response
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         if request.headers.get("authorization") != f"Bearer {self.key}":
             raise ResponseError(401, {"error": "wrong token"})
 
@@ -197,7 +197,7 @@ class MetaTrader(Dialect):
             self._alone.add(params["session"])
         return {"result": getattr(self, params["*"])(*params["args"]), "error": None}
 
-    def _row(self, order: Order) -> Row:
+    def _row(self, order: AcceptedOrder) -> Row:
         placement = order.placement
         kind = {name: number for number, name in TYPES.items()}.get(placement.order_type, 2)
         return self.labels.get(order.number, {"magic": 0, "comment": ""}) | {

@@ -11,11 +11,11 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.venue import Market, TradeReport
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.server import Row
 
 
-class Stream(NamedTuple):
+class PushFormat(NamedTuple):
     """The message formats of one simulated exchange's private WebSocket."""
 
     subscription: str
@@ -59,7 +59,7 @@ def _kraken(market: Market, row: Row) -> Row:
     return {"channel": "executions", "data": [row | {"exec_type": "trade", "symbol": f"{market.base}/{market.quote}"}]}
 
 
-_BINANCE = Stream(
+_BINANCE = PushFormat(
     "userDataStream.subscribe",
     lambda asked: {"id": asked["id"], "status": 200, "result": {"subscriptionId": 0}},
     "t i S l L T",
@@ -67,7 +67,7 @@ _BINANCE = Stream(
     str.upper,
 )
 STREAMS = {
-    "alpaca": Stream(
+    "alpaca": PushFormat(
         "trade_updates",
         lambda asked: (
             {"stream": "listening", "data": asked["data"]}
@@ -79,27 +79,27 @@ STREAMS = {
     ),
     "binance": _BINANCE,
     "binanceusdm": _BINANCE._replace(subscription=""),
-    "bybit": Stream(
+    "bybit": PushFormat(
         "execution",
         lambda asked: {"op": asked["op"].replace("ping", "pong"), "success": True},
         "execId orderId side execQty execPrice execTime",
         _bybit,
         str.title,
     ),
-    "hyperliquid": Stream(
+    "hyperliquid": PushFormat(
         "userFills",
         lambda asked: {"channel": "pong" if asked["method"] == "ping" else "subscriptionResponse", "data": asked},
         "tid oid side sz px time",
         _hyperliquid,
         lambda side: "AB"[side == "buy"],
     ),
-    "kraken": Stream(
+    "kraken": PushFormat(
         "executions",
         lambda asked: {"method": asked["method"].replace("ping", "pong"), "success": True},
         "exec_id order_id side last_qty last_price",
         _kraken,
     ),
-    "okx": Stream(
+    "okx": PushFormat(
         "orders", lambda asked: {"event": asked["op"], "code": "0"}, "tradeId ordId side fillSz fillPx fillTime", _okx
     ),
 }
@@ -109,7 +109,7 @@ STREAMS = {
 class Pushes:
     """Sends the test venue's fills to subscribed WebSocket clients. Injected faults do not affect these messages."""
 
-    def __init__(self, engine: Engine, stream: Stream) -> None:
+    def __init__(self, engine: MatchingEngine, stream: PushFormat) -> None:
         self.engine, self.stream = engine, stream
         self.subscribers: dict[socket, int] = {}
         """To the number of the engine's fills that each has been through."""
@@ -161,6 +161,6 @@ class Pushes:
         return msgspec.json.encode(self.stream.message(self.engine.markets[fill.instrument], row))
 
 
-def pushes_at(exchange: str, engine: Engine) -> Pushes | None:
+def pushes_at(exchange: str, engine: MatchingEngine) -> Pushes | None:
     """Return an exchange's WebSocket, or None if it is not simulated."""
     return Pushes(engine, STREAMS[exchange]) if exchange in STREAMS else None

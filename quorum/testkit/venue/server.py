@@ -1,4 +1,4 @@
-"""The test venue's HTTP server. A `Dialect` is one exchange's wire format: routes, signatures and error bodies.
+"""The test venue's HTTP server. A `ExchangeApi` is one exchange's wire format: routes, signatures and error bodies.
 
 Clients keep the exchange's paths and replace only its scheme and host. The server listens on loopback only.
 """
@@ -21,7 +21,7 @@ import msgspec
 
 from quorum.schemas.events.execution import Side
 from quorum.schemas.venue import Market
-from quorum.testkit.venue.engine import Engine, RejectedError, Why
+from quorum.testkit.venue.engine import MatchingEngine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults, Symptom
 
 Row = dict[str, Any]
@@ -29,7 +29,7 @@ MAX_BODY_BYTES = 1 << 16
 SIDES: dict[str, Side] = {"BUY": "buy", "SELL": "sell"}
 
 
-class Request(NamedTuple):
+class HttpRequest(NamedTuple):
     """A request as it was sent. Header names are in lower case."""
 
     method: str
@@ -46,7 +46,7 @@ class Request(NamedTuple):
         return {**dict(parse_qsl(self.query)), **posted}
 
 
-class Response(NamedTuple):
+class HttpResponse(NamedTuple):
     """A status and a body that is sent as JSON, or as XML if it is bytes."""
 
     status: int
@@ -57,15 +57,15 @@ class Response(NamedTuple):
 class ResponseError(Exception):
     """Raised by a dialect to answer with an error. Its arguments are the status and the body."""
 
-    def response(self, retry_after_s: float = 0.0) -> Response:
-        return Response(self.args[0], self.args[1], retry_after_s)
+    def response(self, retry_after_s: float = 0.0) -> HttpResponse:
+        return HttpResponse(self.args[0], self.args[1], retry_after_s)
 
 
 Route = tuple[Call, Callable[[Row], object]]
 """The kind of request, and the function from its parameters to the response's body."""
 
 
-class Dialect(ABC):
+class ExchangeApi(ABC):
     """The base class of a simulated exchange API, which translates HTTP requests into calls of the test matching
     engine.
     """
@@ -76,7 +76,7 @@ class Dialect(ABC):
     ERRORS: ClassVar[Mapping[Why | Symptom, ResponseError]]
     """The exchange's answer to each refusal and each fault but `lost`."""
 
-    def __init__(self, engine: Engine, faults: Faults) -> None:
+    def __init__(self, engine: MatchingEngine, faults: Faults) -> None:
         self.engine, self.faults = engine, faults
         self._routes = self.routes()
 
@@ -88,7 +88,7 @@ class Dialect(ABC):
         """
 
     @abstractmethod
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         """Raise ResponseError unless key, signature and time are valid. A delayed request is checked on arrival."""
 
     @abstractmethod
@@ -112,23 +112,23 @@ class Dialect(ABC):
     def currencies(self) -> list[str]:
         return sorted({code for each in self.engine.markets.values() for code in (each.base, each.quote)})
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Return the response, or None if it is lost."""
         name = f"{request.method} {request.path}"
         route = self._routes.get(name) or self._routes.get(f"{name.rpartition('/')[0]}/*")
         if route is None:
-            return Response(404, {"error": f"the test venue does not simulate {name}"})
+            return HttpResponse(404, {"error": f"the test venue does not simulate {name}"})
         try:
             return self.faults.run(route[0], lambda: self._carry_out(route, request))
         except FaultError as error:
             return None if error.symptom == "lost" else self.ERRORS[error.symptom].response(error.retry_after_s)
 
-    def _carry_out(self, route: Route, request: Request) -> Response:
+    def _carry_out(self, route: Route, request: HttpRequest) -> HttpResponse:
         call, handle = route
         try:
             if call not in self.UNSIGNED:
                 self.authenticate(request)
-            return Response(200, handle(request.params | {"*": request.path.rpartition("/")[2]}))
+            return HttpResponse(200, handle(request.params | {"*": request.path.rpartition("/")[2]}))
         except ResponseError as error:
             return error.response()
         except RejectedError as error:
@@ -139,7 +139,7 @@ class Dialect(ABC):
 
 @contextmanager
 def serve(
-    answer: Callable[[Request], Response | None], port: int = 0, talk: Callable[[socket], None] | None = None
+    answer: Callable[[HttpRequest], HttpResponse | None], port: int = 0, talk: Callable[[socket], None] | None = None
 ) -> Iterator[str]:
     """Serve in a thread until the block ends, and yield the URL. Raises OSError if the port is taken.
 
@@ -166,7 +166,7 @@ def serve(
                 return
             path, _, query = self.path.partition("?")
             posted = self.rfile.read(int(length)).decode(errors="replace")
-            response = answer(Request(self.command, path, query, headers, posted))
+            response = answer(HttpRequest(self.command, path, query, headers, posted))
             if response is None:
                 self.close_connection = True
                 return

@@ -28,7 +28,7 @@ from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
 from quorum.streams.event_log import EventLog
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 
 PRICES = {"BTC": Decimal(50_000), "ETH": Decimal(3_000)}
@@ -50,7 +50,7 @@ class _Story(NamedTuple):
     ends_at_s: float
 
 
-class Stage:
+class DemoMarket:
     """A demo market whose prices and headlines are generated from a seed, and advance at each `step`."""
 
     def __init__(self, prices: Mapping[str, Decimal], seed: int = 0, clock: Callable[[], int] = time.time_ns) -> None:
@@ -97,13 +97,13 @@ class Stage:
         guid = f'<guid isPermaLink="false">{base}-{now}</guid>'
         return f"<item><title>{title}</title>{guid}<pubDate>{date}</pubDate></item>"
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answer an HTTP request with the RSS feed of headlines at `NEWS_PATH`, or else as the simulated exchange."""
         if request.path != NEWS_PATH:
             return self.venue.answer(request)
         with self.venue.engine.lock:
             channel = f"<channel><title>synthetic-wire</title>{''.join(self._items)}</channel>"
-        return Response(200, f'<rss version="2.0">{channel}</rss>'.encode())
+        return HttpResponse(200, f'<rss version="2.0">{channel}</rss>'.encode())
 
     def feeds_at(self, url: str, book: Book, instruments: Sequence[Instrument]) -> dict[str, Kind]:
         """Return the feeds of a book's instruments and their headlines, if this stage is served at `url`."""
@@ -127,7 +127,7 @@ def playing_market(
             raise FeedError(f"{instrument.id}: the test venue plays only spot pairs, such as BTC/USDT@{TEST_VENUE}")
         first = last_prices.get(instrument.id) or PRICES.get(symbol.partition("/")[0], OTHER_PRICE)
         prices[symbol] = Decimal(str(first))
-    stage, is_over = Stage(prices, seed), Event()
+    stage, is_over = DemoMarket(prices, seed), Event()
 
     def play() -> None:
         while not is_over.wait(STEP_S):

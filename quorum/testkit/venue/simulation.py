@@ -23,15 +23,15 @@ from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.broker import Broker
 from quorum.testkit.venue.coinbase import Coinbase
 from quorum.testkit.venue.dialects import Bybit, Hyperliquid, Okx, OneMarket
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import DEFAULT_S, FAULTS, Call, Fault, Faults
 from quorum.testkit.venue.kraken import Kraken
 from quorum.testkit.venue.metatrader import MetaTrader
-from quorum.testkit.venue.server import Dialect, Request, Response
+from quorum.testkit.venue.server import ExchangeApi, HttpRequest, HttpResponse
 from quorum.testkit.venue.tape import Print
-from quorum.testkit.venue.tws import Gateway
+from quorum.testkit.venue.tws import IbGateway
 
-DIALECTS: dict[str, tuple[type[Dialect | Gateway], str]] = {
+DIALECTS: dict[str, tuple[type[ExchangeApi | IbGateway], str]] = {
     "binance": (BinanceSpot, "BTC/USDT"),
     "binanceusdm": (BinanceFutures, "BTC/USDT:USDT"),
     "kraken": (Kraken, "BTC/USD"),
@@ -40,7 +40,7 @@ DIALECTS: dict[str, tuple[type[Dialect | Gateway], str]] = {
     "okx": (Okx, "BTC/USDT:USDT"),
     "hyperliquid": (Hyperliquid, "BTC/USDC:USDC"),
     "alpaca": (Alpaca, "SPY"),
-    "ib": (Gateway, "SPY"),
+    "ib": (IbGateway, "SPY"),
     "metatrader": (MetaTrader, "XAUUSD:100"),
 }
 """By ccxt's id or the kind of account: the wire format, and its default symbol."""
@@ -108,7 +108,7 @@ class Simulation:
         self.engine = (
             Broker(markets, balances, clock, multiplier=2)
             if wire is Alpaca
-            else Engine(markets, balances, clock, fee_in=fee_in)
+            else MatchingEngine(markets, balances, clock, fee_in=fee_in)
         )
         self.dialect = wire(self.engine, Faults(self.engine, fault_rates, seed))
         self.markets = dict(zip(prices, markets, strict=True))
@@ -149,20 +149,20 @@ class Simulation:
                     self._set_price(_Price(symbol, min(MAX_PRICE, max(MIN_PRICE, self._prices[symbol] * move))))
             self._period = period
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answer a request to the exchange or to `/control`."""
         if "origin" in request.headers:
-            return Response(403, {"error": "web pages may not use the test venue"})
-        if isinstance(self.dialect, Dialect) and not request.path.startswith("/control"):
+            return HttpResponse(403, {"error": "web pages may not use the test venue"})
+        if isinstance(self.dialect, ExchangeApi) and not request.path.startswith("/control"):
             return self.dialect.answer(request)
         try:
             with self.engine.lock:
                 self.engine.catch_up()
-                return Response(200, self._control(request))
+                return HttpResponse(200, self._control(request))
         except (msgspec.DecodeError, VenueError) as error:
-            return Response(400, {"error": str(error)})
+            return HttpResponse(400, {"error": str(error)})
 
-    def _control(self, request: Request) -> object:
+    def _control(self, request: HttpRequest) -> object:
         engine, faults = self.engine, self.dialect.faults
         match request.method, request.path:
             case "POST", "/control/price":

@@ -19,7 +19,7 @@ class Print(NamedTuple):
     quantity: Decimal
 
 
-class Candle(NamedTuple):
+class TapeCandle(NamedTuple):
     """The trades of one interval. `prices` are open, high, low and close."""
 
     start_s: int
@@ -29,7 +29,7 @@ class Candle(NamedTuple):
     trades: int
 
 
-def candles(tape: Reversible[Print], length_s: int = 2**53, since_s: int = 0) -> Iterator[Candle]:
+def candles(tape: Reversible[Print], length_s: int = 2**53, since_s: int = 0) -> Iterator[TapeCandle]:
     """Aggregate trades into candles of `length_s` seconds that open at or after `since_s`, oldest first.
 
     Intervals without trades have no candle. By default, one candle covers all trades.
@@ -39,4 +39,4 @@ def candles(tape: Reversible[Print], length_s: int = 2**53, since_s: int = 0) ->
     for start_s, group in groupby(reversed(recent), lambda each: each.at // NS_PER_S // length_s * length_s):
         _, _, prices, sizes = zip(*group, strict=True)
         turnover = sum(map(Decimal.__mul__, prices, sizes), Decimal(0))
-        yield Candle(start_s, (prices[0], max(prices), min(prices), prices[-1]), sum(sizes), turnover, len(prices))
+        yield TapeCandle(start_s, (prices[0], max(prices), min(prices), prices[-1]), sum(sizes), turnover, len(prices))

@@ -18,8 +18,8 @@ from typing import NamedTuple
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.venue import Market, Placement, TradeReport
-from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.engine import Engine, RejectedError, Why
+from quorum.testkit.venue.account import AcceptedOrder
+from quorum.testkit.venue.engine import MatchingEngine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults
 from quorum.testkit.venue.server import MAX_BODY_BYTES, SIDES, running
 
@@ -48,7 +48,7 @@ class _Origin(NamedTuple):
     group: str = ""
 
 
-class Gateway:
+class IbGateway:
     """Simulates Interactive Brokers' gateway.
 
     `key` is the account number, and an order's `permId` is its number in the engine.
@@ -56,7 +56,7 @@ class Gateway:
 
     key, secret = "DU1234567", ""
 
-    def __init__(self, engine: Engine, faults: Faults) -> None:
+    def __init__(self, engine: MatchingEngine, faults: Faults) -> None:
         self.engine, self.faults = engine, faults
         engine.unique_ids = "none"
         self.is_online = True
@@ -211,12 +211,12 @@ class Gateway:
         fills = [self._execution(-1, each, 1) for each in self.engine.fills[-1:] if order.filled]
         return [remark, *fills, *self._open_order(order)]
 
-    def _resting(self, client: int, order_id: int) -> Order | None:
+    def _resting(self, client: int, order_id: int) -> AcceptedOrder | None:
         return next(
             (each for each in self.engine.resting.values() if self._origin(each)[:2] == (client, order_id)), None
         )
 
-    def _origin(self, order: Order) -> _Origin:
+    def _origin(self, order: AcceptedOrder) -> _Origin:
         return self._origins.get(order.number, _Origin())
 
     def _cancel(self, client: int, fields: list[str]) -> list[Message]:
@@ -225,7 +225,7 @@ class Gateway:
             return [_error(fields[2], 10148, f"OrderId {fields[2]} that needs to be cancelled cannot be cancelled.")]
         return [self._open_order(order)[1], _error(fields[2], 202, "Order Canceled - reason:")]
 
-    def _terms(self, order: Order) -> Message:
+    def _terms(self, order: AcceptedOrder) -> Message:
         placement = order.placement
         kind, tif = TYPE_NAMES[placement.order_type], placement.time_in_force.upper().replace("OPEN", "OPG")
         if placement.time_in_force == "close":
@@ -237,7 +237,7 @@ class Gateway:
             *(self._origin(order).group, self.key, "", 0, placement.id),
         ]
 
-    def _open_order(self, order: Order) -> list[Message]:
+    def _open_order(self, order: AcceptedOrder) -> list[Message]:
         (client, order_id, _), status = self._origin(order), _status(order)
         state = [*_empty(44), 0, 0, 0, *_empty(8), 0, *_empty(3), status, *_empty(16), 0, *_empty(24)]
         price = order.average_price
@@ -315,7 +315,7 @@ def _error(about: object, code: int, text: str) -> Message:
     return [4, 2, about, code, text, ""]
 
 
-def _status(order: Order) -> str:
+def _status(order: AcceptedOrder) -> str:
     if order.status == "open":
         return "PreSubmitted" if order.awaits_trigger else "Submitted"
     return "Filled" if order.status == "filled" else "Cancelled"

@@ -175,7 +175,7 @@ class ShownBook(Protocol):
     running: RunningBook
 
 
-class Standing(NamedTuple):
+class BookGauges(NamedTuple):
     """A book's state, the money at stake, and its widest stops by instrument and by where they are kept."""
 
     state: State
@@ -183,7 +183,7 @@ class Standing(NamedTuple):
     stops: Mapping[tuple[str, str], float]
 
 
-_STANDINGS: dict[str, Standing] = {}
+_STANDINGS: dict[str, BookGauges] = {}
 """What the gauges show of each book. It seldom changes, and comparing is cheaper than setting them."""
 
 
@@ -322,7 +322,7 @@ def show_value(progress: JournalProcessed) -> None:
         OPENS.labels(progress.book).set(value.opens_at / NS_PER_S)
 
 
-def show_standing(book: str, standing: Standing) -> None:
+def show_standing(book: str, standing: BookGauges) -> None:
     """Set the gauges of a book's state and stops, and remove the series that no longer apply."""
     before = _STANDINGS.get(book)
     if standing == before:
@@ -349,12 +349,12 @@ def show_book(host: ShownBook) -> None:
     book = desk.book
     for gauge in (BREAKER, POSITION):
         remove_series(gauge, {book.name})
-    for key, constraints in [(book.name, desk.breakers.constraints), *((x.name, x.constraints) for x in desk.listed)]:
+    for key, constraints in [(book.name, desk.breakers.restrictions), *((x.name, x.restrictions) for x in desk.listed)]:
         for rule, constraint in constraints.items():
             if constraint.source == "breaker":
                 BREAKER.labels(book.name, key, rule).set(constraint.response != "alert")
-    for holding in desk.listed:
-        POSITION.labels(book.name, holding.name).set(float(holding.position.quantity))
+    for instrument in desk.listed:
+        POSITION.labels(book.name, instrument.name).set(float(instrument.position.quantity))
 
 
 def verdict(event: VerdictGiven | VerdictFailed) -> None:

@@ -23,7 +23,7 @@ from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.streams.workers.alerts.outbox import Change, Outbox
 
 
-class Alerter(Alerting):
+class EmbeddedAlerter(Alerting):
     """The alerts role for a SQLite log: scans it for problems and fills, and sends notifications."""
 
     def __init__(self, event_log: EmbeddedLog, dispatch: Dispatch) -> None:

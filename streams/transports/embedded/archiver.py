@@ -17,9 +17,9 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedWatcher
-from quorum.streams.transports.embedded.parts import Row
+from quorum.streams.transports.embedded.parts import StoredEvent
 from quorum.streams.transports.embedded.segment_writer import write_in_child
 from quorum.streams.transports.embedded.store import INPUTS
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS
@@ -35,7 +35,7 @@ LOOK_S, RETRY_S, PAUSE_S = 10.0, 60.0, 0.005
 log = getLogger("quorum.archiver")
 
 
-class Archiver(Part):
+class EmbeddedArchiver(WorkerPart):
     """Moves old events from a book's SQLite log to Parquet files. It runs in the process that runs the book."""
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], lake: str = "") -> None:
@@ -43,7 +43,7 @@ class Archiver(Part):
         self._log, self._store, self._lake, self._clock = event_log, event_log.store, event_log.store.lake, clock
         self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
         self._is_tidy, self._alerted_on = False, 0
-        self._end: Row | None = None
+        self._end: StoredEvent | None = None
         """The last row of the next segment, once that is known."""
 
     def turns(self) -> Turns:

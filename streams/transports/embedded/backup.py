@@ -10,13 +10,13 @@ from quorum.connectors.files.atomic_writes import atomic_write, sync
 from quorum.connectors.files.locks import lock_file
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.streams.transports.embedded.parts import Lake, PartFile
-from quorum.streams.transports.embedded.store import FILE, LOCK, Store
+from quorum.streams.transports.embedded.store import FILE, LOCK, SqliteStore
 
 MARK = "backup-of"
 """File that names the log of which a folder is a backup."""
 
 
-def back_up(store: Store, out: Path) -> None:
+def back_up(store: SqliteStore, out: Path) -> None:
     """Write a backup into a new folder, or update an earlier one, which stays usable until this one is complete.
 
     Raises QuorumError if `out` has anything else or cannot be written, and LogError if a part is missing or changed.
@@ -40,7 +40,7 @@ def back_up(store: Store, out: Path) -> None:
         raise LogError(f"{out}: the backup cannot be written: {error}; check the space and the permissions") from None
 
 
-def _complete(store: Store, copy: Path) -> None:
+def _complete(store: SqliteStore, copy: Path) -> None:
     """Put the files that a copy lists beside it, and have it choose a new `lake_id` when it is started."""
     lake = Lake(copy.parent)
     with closing(sqlite3.connect(copy, isolation_level=None)) as connection:

@@ -22,7 +22,7 @@ from quorum.reports.timeline.spilled_events import Shelf
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.declared_state import SIGNATURE_BYTES, signature_of
-from quorum.streams.transports.embedded.store import Store
+from quorum.streams.transports.embedded.store import SqliteStore
 
 CACHE = "cache"
 _READERS = ("quorum.reports", "quorum.streams.ops", "quorum.streams.transports.embedded")
@@ -32,7 +32,7 @@ log = getLogger("quorum.cache")
 class Cache:
     """A saved copy of what one reader has computed from the log. Only the process that owns the log may save it."""
 
-    def __init__(self, store: Store, name: str, topics: Sequence[str] = (JOURNAL,)) -> None:
+    def __init__(self, store: SqliteStore, name: str, topics: Sequence[str] = (JOURNAL,)) -> None:
         """The newest row of `topics` is saved too. A log that lacks it is another one, or an earlier backup."""
         self._store, self._path, self._topics = store, store.folder / CACHE / name, topics
         self._code = (this_software().code_sha256 + software_of(*map(import_module, _READERS)).code_sha256).encode()

@@ -11,7 +11,7 @@ from itertools import chain
 
 from quorum.agents.executor.core import replayed
 from quorum.agents.executor.messages import Halt
-from quorum.agents.executor.state import State
+from quorum.agents.executor.state import ExecutorState
 from quorum.agents.executor.trades import forget_booked
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
@@ -23,7 +23,7 @@ from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.embedded.cache import Cache
 from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedTail
-from quorum.streams.transports.embedded.store import Cursor, Store
+from quorum.streams.transports.embedded.store import Cursor, SqliteStore
 from quorum.streams.workers.executor.live_executor import Executing, halt_of
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
@@ -32,7 +32,7 @@ REMEMBERED_EVENTS = 10_000
 """Number of events among which a saved state recognizes a repeat. Unlike Kafka, the file itself repeats none."""
 
 
-class VenueExecutor(Executing):
+class EmbeddedVenueExecutor(Executing):
     """Executes the book's orders at one venue."""
 
     def __init__(
@@ -56,29 +56,31 @@ class VenueExecutor(Executing):
     def _take_over(self) -> DriverLog:
         return DriverLog(self._store, self._clock, self._name)
 
-    def _halts(self) -> Halts:
-        return Halts(self._store, self._event_log.deployment())
+    def _halts(self) -> EmbeddedHalts:
+        return EmbeddedHalts(self._store, self._event_log.deployment())
 
 
 class DriverLog:
     """The executor's log in SQLite. Each order is recorded on disk before it is sent to the venue."""
 
-    def __init__(self, store: Store, clock: Callable[[], int], venue: str) -> None:
+    def __init__(self, store: SqliteStore, clock: Callable[[], int], venue: str) -> None:
         self._store, self._clock = store, clock
         self._cursor, self._cache = (
             Cursor(store, {ORDERS: 0, FILLS: 0}),
             Cache(store, f"executor-{venue}", (ORDERS, FILLS)),
         )
-        self._start: State | None = None
+        self._start: ExecutorState | None = None
         self._unsaved = 0
 
-    def replayed(self, start: State) -> State:
+    def replayed(self, start: ExecutorState) -> ExecutorState:
         """Return the executor's state after replaying the log from `start`.
 
         A cached replay with the same `start` is continued and saved again. The cache holds only what follows from the
         log, never the running driver's state.
         """
-        saved: tuple[State, State, list[tuple[type[Event], str]], dict[str, int]] | None = self._cache.load()
+        saved: tuple[ExecutorState, ExecutorState, list[tuple[type[Event], str]], dict[str, int]] | None = (
+            self._cache.load()
+        )
         if not saved or saved[0] != start:
             saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
         self._start, state, known, self._cursor.after = saved
@@ -108,13 +110,13 @@ class DriverLog:
             self.replayed(self._start)
 
 
-class Halts:
+class EmbeddedHalts:
     """Reads pause and kill commands that the desk may not have processed yet.
 
     Reading a command twice is harmless, because it affects only what was decided before it was given.
     """
 
-    def __init__(self, store: Store, deployment: str) -> None:
+    def __init__(self, store: SqliteStore, deployment: str) -> None:
         progress = store.last(PROGRESS)
         start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS) if progress else 0
         self._store, self._deployment, self._cursor = store, deployment, Cursor(store, {CONTROL: start})

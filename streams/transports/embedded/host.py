@@ -29,19 +29,19 @@ from quorum.schemas.events.operations import JournalProcessed, RecordRefused, St
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
 from quorum.streams.pace import TICK_NS
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
-from quorum.streams.transports.embedded.inbox import Inbox
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.parts import record_of
-from quorum.streams.transports.embedded.store import INPUTS, PAGE, POLL_S, Cursor, Row
-from quorum.streams.transports.raw_records import Record, own_record, read_head, refusal
+from quorum.streams.transports.embedded.parts import StoredEvent, record_of
+from quorum.streams.transports.embedded.store import INPUTS, PAGE, POLL_S, Cursor
+from quorum.streams.transports.raw_records import RawRecord, own_record, read_head, refusal
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
-from quorum.streams.workers.sequencer.entries import Entries, crash_alert
+from quorum.streams.workers.sequencer.entries import JournalNumbering, crash_alert
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, Intake, alert_about
 from quorum.streams.workers.strategy.attached import AttachedStrategies
-from quorum.streams.workers.strategy.worker import Batch
+from quorum.streams.workers.strategy.worker import JournalBatch
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
@@ -66,7 +66,7 @@ class Uncommitted:
     topics: list[str] = field(default_factory=list)
     """The topic of each record that was read."""
 
-    def add(self, written: Written, records: Iterable[Record], queued: int, stored: Sequence[Row]) -> None:
+    def add(self, written: Written, records: Iterable[RawRecord], queued: int, stored: Sequence[StoredEvent]) -> None:
         """Add what one iteration of the host's loop has read and produced."""
         self.written += written
         self.topics += (record.topic for record in records)
@@ -74,7 +74,7 @@ class Uncommitted:
         self.inputs_read = stored[-1].position if stored else self.inputs_read
 
 
-class Trading:
+class TradingState:
     """A book's desk and its paper account, restored from the snapshots and the journal in its SQLite log."""
 
     def __init__(self, event_log: EmbeddedLog, now: int) -> None:
@@ -163,7 +163,7 @@ class Trading:
         return self.desk.running.desk is not None and self._has_account and not self.desk.failure
 
 
-class Host(Part):
+class EmbeddedHost(WorkerPart):
     """Runs the sequencer, the desk and the paper executor of one book in one thread, on its SQLite log.
 
     The process must hold the lock on the book's folder.
@@ -180,7 +180,7 @@ class Host(Part):
         self._log, self._store, self._name = event_log, event_log.store, event_log.book
         self._steady, self._latest = clock, latest or clock
         self._strategy = strategy
-        self.inbox = event_log.inbox = event_log.inbox or Inbox()
+        self.inbox = event_log.inbox = event_log.inbox or InputQueue()
         self._sequenced, self._decided = metrics.SequencerMeter(0), metrics.DeskMeter(0)
 
     def turns(self) -> Turns:
@@ -213,7 +213,7 @@ class Host(Part):
         store = self._store
         if self._strategy:
             self._strategy.forget()
-        self._entries, self._intake = Entries(), Intake(())
+        self._entries, self._intake = JournalNumbering(), Intake(())
         self._intake.deployment = self._log.deployment()
         self._settings: Book | None = None
         self._open, self._committed_s = Uncommitted(), 0.0
@@ -241,7 +241,7 @@ class Host(Part):
     def _resume_trading(self) -> None:
         """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
         store, now = self._store, self._clock()
-        self.trading = trading = Trading(self._log, now)
+        self.trading = trading = TradingState(self._log, now)
         self._has_decided = False
         desk = trading.desk
         self._decided.caught_up([desk])
@@ -324,7 +324,7 @@ class Host(Part):
             self._committed_s = time.monotonic()
             entries = _entries_in(done.written)
             if entries and self._strategy:
-                self._strategy.take(Batch(entries, end))
+                self._strategy.take(JournalBatch(entries, end))
         self.inbox.remove(done.queued)
         self._sequenced.processed(done.topics)
         self._decided.processed(self._name, self.trading.desk.seq, self.trading.desk.now, done.emitted)
@@ -337,7 +337,7 @@ class Host(Part):
         metrics.show_value(progress)
         return [(PROGRESS, progress)]
 
-    def _sequence(self, records: Iterable[Record], now: int) -> tuple[list[Event], list[RecordRefused]]:
+    def _sequence(self, records: Iterable[RawRecord], now: int) -> tuple[list[Event], list[RecordRefused]]:
         """Return the entries of the records that concern the book, and the dead letters of those that are refused."""
         entries: list[Event] = []
         letters: list[RecordRefused] = []

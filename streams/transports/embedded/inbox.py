@@ -12,12 +12,12 @@ from collections import deque
 from itertools import islice
 
 from quorum.schemas.base import NS_PER_MS
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 
 MAX_WAITING = 50_000
 
 
-class Inbox:
+class InputQueue:
     """An in-memory queue of input records, to which any thread may add.
 
     The host removes records only after committing them, so a failed commit loses none.
@@ -26,7 +26,7 @@ class Inbox:
     def __init__(self) -> None:
         self.wake = threading.Event()
         """Set when a record arrives, or somebody begins to wait for one."""
-        self._records = deque[Record]()
+        self._records = deque[RawRecord]()
         self._changed = threading.Condition()
         self._is_closed, self._awaited = False, 0
         self._first = time.time_ns()
@@ -38,11 +38,11 @@ class Inbox:
             if len(self._records) >= MAX_WAITING:
                 raise BufferError
             offset = self._first + len(self._records)
-            self._records.append(Record(topic, 0, offset, now // NS_PER_MS, value))
+            self._records.append(RawRecord(topic, 0, offset, now // NS_PER_MS, value))
         self.wake.set()
         return offset
 
-    def oldest(self, count: int, skipped: int = 0) -> list[Record]:
+    def oldest(self, count: int, skipped: int = 0) -> list[RawRecord]:
         """Return up to `count` records after the first `skipped`, without removing them."""
         with self._changed:
             return list(islice(self._records, skipped, skipped + count))

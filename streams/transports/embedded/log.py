@@ -31,19 +31,19 @@ from quorum.schemas.topics import (
 )
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.event_log import E, EventLog
-from quorum.streams.ops.command_outcome import Outcome
-from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower, OrderTopic
+from quorum.streams.ops.command_outcome import CommandOutcome
+from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, OrderTopic, TimelineFollower
 from quorum.streams.ops.overview import NEWEST, Watcher
 from quorum.streams.transports.embedded.cache import CACHE, Cache
-from quorum.streams.transports.embedded.inbox import Inbox
-from quorum.streams.transports.embedded.parts import record_of
-from quorum.streams.transports.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
-from quorum.streams.transports.raw_records import Record, read_head
+from quorum.streams.transports.embedded.inbox import InputQueue
+from quorum.streams.transports.embedded.parts import StoredEvent, record_of
+from quorum.streams.transports.embedded.store import PAGE, Cursor, SqliteStore, books_folder, stream_of
+from quorum.streams.transports.raw_records import RawRecord, read_head
 from quorum.streams.workers.sequencer.intake import ADDRESSED, PUBLIC
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
-    from quorum.reports.explain.event_search import Marks, Span
+    from quorum.reports.explain.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
     from quorum.streams.workers.desk.bookhost import BookHost
@@ -67,9 +67,9 @@ class EmbeddedLog(EventLog):
     """The event log of one book, stored in SQLite in a folder that is named after the book."""
 
     def __init__(self, folder: Path) -> None:
-        self.store, self.book, self.where = Store(folder), folder.name, str(folder)
+        self.store, self.book, self.where = SqliteStore(folder), folder.name, str(folder)
         self._following = threading.Semaphore()
-        self.inbox: Inbox | None = None
+        self.inbox: InputQueue | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
 
     @classmethod
@@ -88,23 +88,23 @@ class EmbeddedLog(EventLog):
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> EmbeddedPublisher:
         return EmbeddedPublisher(self, clock)
 
-    def submit(self, command: Command, until: float) -> Outcome:
+    def submit(self, command: Command, until: float) -> CommandOutcome:
         store = self.store
         position = store.append([(CONTROL, command)], time.time_ns())
         while store.fact("inputs_read") < position:
             if time.monotonic() >= until:
-                return Outcome()
+                return CommandOutcome()
             time.sleep(SUBMIT_POLL_S)
         for letter in map(store.event, chain.from_iterable(store.pages({DEAD_LETTERS: position}))):
             if isinstance(letter, RecordRefused) and letter.position == f"{CONTROL}/0/{position}":
-                return Outcome(refused=letter.reason)
+                return CommandOutcome(refused=letter.reason)
         heads = (read_head(row.value) for row in self._backwards(CONTROL, by_stream=True))
-        return Outcome(seq=next(head.seq for head in heads if head.id == command.id))
+        return CommandOutcome(seq=next(head.seq for head in heads if head.id == command.id))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         return chain.from_iterable(self._events_in(rows, book) for rows in self.store.pages({topic: 0}))
 
-    def inputs(self) -> Iterator[Record]:
+    def inputs(self) -> Iterator[RawRecord]:
         return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ADDRESSED, 0))))
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
@@ -125,7 +125,7 @@ class EmbeddedLog(EventLog):
         start = row.position if host and row and isinstance(saved, StateSaved) and host.restore(saved) else 0
         return (self._events_in(rows, book) for rows in self.store.pages({JOURNAL: start}))
 
-    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         topic, since = TOPIC_OF[types[0]], span.lo - MAX_SKEW_NS if span else 0
         for row in takewhile(
             lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in {*PUBLIC, TARGETS} else topic)
@@ -151,10 +151,10 @@ class EmbeddedLog(EventLog):
         answers = list(self.events(FILLS, book))  # first, so that none answers an order that is not read
         return [*self.events(ORDERS, book), *answers], []
 
-    def _backwards(self, name: str, *, by_stream: bool = False) -> Iterator[Row]:
+    def _backwards(self, name: str, *, by_stream: bool = False) -> Iterator[StoredEvent]:
         return chain.from_iterable(map(reversed, self.store.newest(name, by_stream=by_stream)))
 
-    def _events_in(self, rows: Iterable[Row], book: str) -> list[Event]:
+    def _events_in(self, rows: Iterable[StoredEvent], book: str) -> list[Event]:
         return list(map(self.store.event, rows)) if book in ("", self.book) else []
 
 
@@ -199,7 +199,7 @@ class EmbeddedPublisher:
 class EmbeddedTail:
     """Reads new events from topics of a SQLite log, starting after a given position in each."""
 
-    def __init__(self, store: Store, after: Mapping[str, int]) -> None:
+    def __init__(self, store: SqliteStore, after: Mapping[str, int]) -> None:
         self._store, self._cursor = store, Cursor(store, after)
 
     def catch_up(self) -> Iterator[list[Event]]:
@@ -218,7 +218,7 @@ class EmbeddedWatcher(Watcher):
     It reads its topics from their start, or continues from a saved overview, so no older event is missed.
     """
 
-    def __init__(self, store: Store, newest: Mapping[str, int] | None) -> None:
+    def __init__(self, store: SqliteStore, newest: Mapping[str, int] | None) -> None:
         super().__init__(newest)
         self._store, self._cursor = store, Cursor(store, dict.fromkeys(self._newest, 0))
 
@@ -230,7 +230,7 @@ class EmbeddedWatcher(Watcher):
         return self
 
     @classmethod
-    def save(cls, store: Store) -> None:
+    def save(cls, store: SqliteStore) -> None:
         """Bring the saved overview up to date, so that no watcher has to read archived rows."""
         watcher = cls(store, dict.fromkeys(WATCHED, 0)).__enter__()
         Cache(store, "overview").save((watcher.overview, watcher._cursor.after))  # noqa: SLF001 - the same class
@@ -253,10 +253,10 @@ class EmbeddedWatcher(Watcher):
             self.overview.books[head.book].is_down = self._store.is_down
 
 
-class EmbeddedFollower(Follower):
+class EmbeddedFollower(TimelineFollower):
     """Keeps the timeline of a book up to date from its SQLite log."""
 
-    def __init__(self, store: Store, history_s: float) -> None:
+    def __init__(self, store: SqliteStore, history_s: float) -> None:
         super().__init__(history_s)
         self._store, self._cursor = store, Cursor(store, {}, DERIVED_TOPICS)
         self._is_behind = False
@@ -264,7 +264,7 @@ class EmbeddedFollower(Follower):
     def close(self) -> None:
         self._cursor.close()
 
-    def poll(self) -> list[Row]:
+    def poll(self) -> list[StoredEvent]:
         self._store.watch(self._cursor, is_watching=True)
         if not self._is_behind:
             time.sleep(POLL_S)  # a busy book's decisions are read in batches, which leaves more time to its desk
@@ -309,7 +309,7 @@ class EmbeddedFollower(Follower):
                 timeline.forget_before(complete)
                 timeline.first_seq = self._skipped[book] + 1
 
-    def _sort(self, records: Sequence[Row]) -> None:
+    def _sort(self, records: Sequence[StoredEvent]) -> None:
         entries, written_at = [], 0
         for row in records:
             give_way()
@@ -328,7 +328,7 @@ class SavedFollower(EmbeddedFollower):
 
     _STATE = ("timelines", "overview", "alerts", "dead_letters", "orders", "_pending", "_journaled", "_processed")
 
-    def __init__(self, store: Store, history_s: float, on_close: Callable[[], None]) -> None:
+    def __init__(self, store: SqliteStore, history_s: float, on_close: Callable[[], None]) -> None:
         """Only one at a time may use the files. `on_close` lets the next one have them."""
         super().__init__(store, history_s)
         self._cache, self._on_close, self._save_at = Cache(store, "timeline"), on_close, NEVER
@@ -337,7 +337,7 @@ class SavedFollower(EmbeddedFollower):
         super().close()
         self._on_close()
 
-    def apply(self, records: Sequence[Row]) -> None:
+    def apply(self, records: Sequence[StoredEvent]) -> None:
         super().apply(records)
         if records and records[-1].written_at >= self._save_at and not self.unreadable:
             self._save_at = records[-1].written_at + SAVE_EVERY_NS

@@ -21,7 +21,7 @@ from quorum.connectors.store.protocol import FolderStore
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import LogError, StoreError
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 
 LAKE, MANIFESTS = "lake", "manifests"
 ZSTD_LEVEL = 9
@@ -30,7 +30,7 @@ BATCH_ROWS = 500
 _NUMBERS, _NAMES = ("offset", "written_at", "seq", "observed_at"), ("topic", "type", "key")
 
 
-class Row(NamedTuple):
+class StoredEvent(NamedTuple):
     """A stored event. Positions grow across all topics, and `written_at` is in ns."""
 
     position: int
@@ -39,9 +39,9 @@ class Row(NamedTuple):
     value: bytes
 
 
-def record_of(row: Row) -> Record:
+def record_of(row: StoredEvent) -> RawRecord:
     """Return a stored input as the record that a sequencer reads."""
-    return Record(row.topic, 0, row.position, row.written_at // NS_PER_MS, row.value)
+    return RawRecord(row.topic, 0, row.position, row.written_at // NS_PER_MS, row.value)
 
 
 class PartFile(NamedTuple):
@@ -61,7 +61,7 @@ class PartFile(NamedTuple):
     """Address of the store that has it; empty for the book's own folder."""
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+class PartManifest(msgspec.Struct, frozen=True, kw_only=True):
     """Lists the files that archive the log positions [first, next), so that they can be checked without the log."""
 
     v: int = 1
@@ -80,7 +80,7 @@ class _Columns(msgspec.Struct, gc=False):
     seq: int = 0
 
 
-def parquet_of(rows: Iterable[Row]) -> bytes:
+def parquet_of(rows: Iterable[StoredEvent]) -> bytes:
     """Return the bytes of a Parquet file with these stored events.
 
     Arrow gets them as lines of JSON, because it would import pandas to convert Python objects.
@@ -108,17 +108,17 @@ def parquet_of(rows: Iterable[Row]) -> bytes:
     return bytes(file.getvalue())
 
 
-def rows_of(data: bytes, topic: str) -> list[Row]:
+def rows_of(data: bytes, topic: str) -> list[StoredEvent]:
     """Decode the bytes of an archived Parquet file into a topic's stored events. The caller checks the digest."""
     import pyarrow as pa  # noqa: PLC0415 - as above
     from pyarrow import parquet  # noqa: PLC0415
 
-    rows: list[Row] = []
+    rows: list[StoredEvent] = []
     file = parquet.ParquetFile(pa.BufferReader(data))
     for batch in file.iter_batches(BATCH_ROWS, columns=["offset", "written_at", "event"], use_threads=False):
         give_way()
         found = zip(*batch.to_pydict().values(), strict=True)
-        rows += (Row(position, topic, at, event.encode()) for position, at, event in found)
+        rows += (StoredEvent(position, topic, at, event.encode()) for position, at, event in found)
     return rows
 
 

@@ -16,11 +16,11 @@ import msgspec
 from quorum.archive.lake.chain_elements import File, digest_of, file_of
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import LogError, QuorumError
-from quorum.streams.transports.embedded.parts import MANIFESTS, Manifest, PartFile, Row, parquet_of, rows_of
-from quorum.streams.transports.embedded.store import Store
+from quorum.streams.transports.embedded.parts import MANIFESTS, PartFile, PartManifest, StoredEvent, parquet_of, rows_of
+from quorum.streams.transports.embedded.store import SqliteStore
 
 
-def write_in_child(store: Store, first: int, last: int) -> list[PartFile]:
+def write_in_child(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     """Run `write_segment` in a new process. Raises LogError or OSError."""
     command = [sys.executable, "-P", "-m", __name__, str(store.folder), str(first), str(last)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, start_new_session=True)  # noqa: S603
@@ -29,9 +29,9 @@ def write_in_child(store: Store, first: int, last: int) -> list[PartFile]:
     return msgspec.json.decode(done.stdout, type=list[PartFile])
 
 
-def write_segment(store: Store, first: int, last: int) -> list[PartFile]:
+def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     """Write the rows between two positions and their manifest, durably. Raises LogError, StoreError or OSError."""
-    groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
+    groups: dict[tuple[str, str], list[StoredEvent]] = defaultdict(list)
     for row, stream in store.rows_between(first, last):
         groups[row.topic, stream].append(row)
     previous = store.newest_manifest()  # after the rows, of which a successor may have deleted some
@@ -40,13 +40,15 @@ def write_segment(store: Store, first: int, last: int) -> list[PartFile]:
     files = dict(_write_file(store, first, *kind, rows) for kind, rows in sorted(groups.items()))
     digest = previous.sha256 if previous else ""
     data = encode(
-        Manifest(book=store.folder.name, first=first, next=last + 1, files=[*files.values()], previous=digest)
+        PartManifest(book=store.folder.name, first=first, next=last + 1, files=[*files.values()], previous=digest)
     )
     store.lake.write(name := f"{MANIFESTS}/{first:020d}.json", data)
     return [*files, PartFile(name, digest_of(data), MANIFESTS, "", first, last)]
 
 
-def _write_file(store: Store, first: int, topic: str, stream: str, rows: list[Row]) -> tuple[PartFile, File]:
+def _write_file(
+    store: SqliteStore, first: int, topic: str, stream: str, rows: list[StoredEvent]
+) -> tuple[PartFile, File]:
     name = f"{topic}/{first:020d}{stream and '-'}{stream}.parquet"
     try:
         data = parquet_of(rows)
@@ -61,7 +63,7 @@ def _write_file(store: Store, first: int, topic: str, stream: str, rows: list[Ro
 
 if __name__ == "__main__":
     try:
-        written = write_segment(Store(Path(sys.argv[1])), int(sys.argv[2]), int(sys.argv[3]))
+        written = write_segment(SqliteStore(Path(sys.argv[1])), int(sys.argv[2]), int(sys.argv[3]))
     except (QuorumError, OSError) as error:
         sys.exit(str(error))
     sys.stdout.buffer.write(msgspec.json.encode(written))

@@ -30,7 +30,7 @@ from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import BOOKS, CONTROL, EXECUTORS, FILLS, JOURNAL, ORDERS, PAPER_FILLS, TOPIC_OF, TOPICS
 from quorum.streams.transports.embedded.parts import MANIFESTS, Lake, PartFile, rows_of
-from quorum.streams.transports.embedded.parts import Row as Row  # noqa: PLC0414 - part of this interface
+from quorum.streams.transports.embedded.parts import StoredEvent as StoredEvent  # noqa: PLC0414 - part of this interface
 from quorum.streams.workers.sequencer.intake import PUBLIC
 
 T = TypeVar("T")
@@ -112,7 +112,7 @@ def stream_of(kind: type[Event], key: str = "") -> str | None:
     return f"{kind.__name__}/{key}" if topic in PUBLIC else None if topic == JOURNAL else topic
 
 
-class Store:
+class SqliteStore:
     """Reads and writes the events in one book's SQLite file.
 
     Any thread may use it. Its methods raise LogError if the file cannot be read or written.
@@ -122,7 +122,7 @@ class Store:
         """Nothing is opened or created yet."""
         self.folder, self._path = folder, folder / FILE
         self.lake = Lake(folder)
-        self._decoded: dict[PartFile, list[Row]] = {}
+        self._decoded: dict[PartFile, list[StoredEvent]] = {}
         self._own_ends: dict[str, int] | None = None
         self._idle: list[sqlite3.Connection] = []
         self._writing = threading.Lock()
@@ -316,16 +316,16 @@ class Store:
 
     # Archiving, which only the owner does
 
-    def row_after_bytes(self, first: int, size: int) -> Row | None:
+    def row_after_bytes(self, first: int, size: int) -> StoredEvent | None:
         """Return the row at which the events from position `first` on add up to `size` bytes; None if they do not.
 
         Topics that keep only the newest event per key are not counted, because they are never archived.
         """
         sums = "SELECT position, sum(length(value)) OVER (ORDER BY position) AS size FROM events"
         found = f"SELECT position FROM ({sums} WHERE position >= ? AND +slot IS NULL) WHERE size >= ? LIMIT 1"  # noqa: S608
-        return next(map(Row._make, self._query(f"{_SELECT} WHERE position = ({found})", first, size)), None)
+        return next(map(StoredEvent._make, self._query(f"{_SELECT} WHERE position = ({found})", first, size)), None)
 
-    def rows_between(self, first: int, last: int) -> Iterator[tuple[Row, str]]:
+    def rows_between(self, first: int, last: int) -> Iterator[tuple[StoredEvent, str]]:
         """Yield the rows to archive, from position `first` through `last`, each with its `PartFile.stream`.
 
         Topics that keep only the newest event per key are left out.
@@ -333,7 +333,7 @@ class Store:
         sql = "SELECT position, topic, written_at, value, stream FROM events WHERE position BETWEEN ? AND ?"
         for start in range(first, last + 1, PAGE):
             for *row, stream in self._query(f"{sql} AND +slot IS NULL", start, min(start + PAGE - 1, last)):
-                yield Row(*row), "" if stream is None or _is_public(stream) else stream
+                yield StoredEvent(*row), "" if stream is None or _is_public(stream) else stream
 
     def add_segment(self, files: Sequence[PartFile]) -> None:
         """Register newly archived files, which must already be on disk. From then on, their rows are read from them."""
@@ -416,7 +416,7 @@ class Store:
             yield (files := [each for each in found if each.segment == found[0].segment])
             after = files[-1].last
 
-    def _old_rows(self, after: Mapping[str, int], ends: Mapping[str, int]) -> Iterator[Row]:
+    def _old_rows(self, after: Mapping[str, int], ends: Mapping[str, int]) -> Iterator[StoredEvent]:
         """Yield the archived rows of some topics in order. A segment stays decoded for the next page."""
         segment = attrgetter("segment")
         files = merge(*(chain.from_iterable(self._segments(*each)) for each in after.items()), key=segment)
@@ -426,7 +426,7 @@ class Store:
             yield from merge(*(_within(rows, after[x.topic], ends[x.topic]) for x, rows in found.items()))
         self._decoded = {}
 
-    def _old_blocks(self, topic: str, stream: str, last: int) -> Iterator[list[Row]]:
+    def _old_blocks(self, topic: str, stream: str, last: int) -> Iterator[list[StoredEvent]]:
         """Yield the archived rows up to a position as `newest` does."""
         files = self._files(
             "WHERE topic = ? AND ? IN ('', stream) AND segment <= ? ORDER BY last DESC", topic, stream, last
@@ -450,7 +450,7 @@ class Store:
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 
-    def event(self, row: Row) -> Event:
+    def event(self, row: StoredEvent) -> Event:
         """Return a row's event."""
         try:
             return decode_own(row.value)
@@ -460,7 +460,7 @@ class Store:
     def _unreadable(self, what: str) -> LogError:
         return LogError(f"{self._path}: {what} cannot be read; use the version of Quorum that wrote it")
 
-    def page(self, after: Mapping[str, int]) -> list[Row]:
+    def page(self, after: Mapping[str, int]) -> list[StoredEvent]:
         """Return up to `PAGE` rows in the order of writing.
 
         `after` maps each topic to the last position already read.
@@ -468,14 +468,14 @@ class Store:
         ends: dict[str, int] = {}
         while True:
             sql, values = _page({**after, **ends})
-            rows = list(map(Row._make, self._query(sql, *values)))
+            rows = list(map(StoredEvent._make, self._query(sql, *values)))
             assumed, ends = ends, {topic: end for topic, end in self._ends().items() if after.get(topic, end) < end}
             if not ends:
                 return rows
             if ends == assumed:
                 return list(islice(merge(self._old_rows({topic: after[topic] for topic in ends}, ends), rows), PAGE))
 
-    def pages(self, after: Mapping[str, int]) -> Iterator[list[Row]]:
+    def pages(self, after: Mapping[str, int]) -> Iterator[list[StoredEvent]]:
         """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
         return Cursor(self, after).catch_up()
 
@@ -500,7 +500,7 @@ class Store:
                 raise self._unreadable(f"an event up to {after:,}") from None
             yield entries
 
-    def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[Row]]:
+    def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[StoredEvent]]:
         """Yield the rows of the topic `name` in growing blocks, newest block first, each block oldest row first.
 
         With `by_stream`, `name` selects journal records instead; see `stream_of`. For market data or texts, only the
@@ -513,17 +513,17 @@ class Store:
         while True:
             found = self._query(sql, name, before, size)
             end = 0 if _is_public(stream) else self._ends().get(topic, 0)
-            if not (rows := [Row._make(row) for row in reversed(found) if row[0] > end]):
+            if not (rows := [StoredEvent._make(row) for row in reversed(found) if row[0] > end]):
                 break
             before, size = rows[0].position, min(8 * size, PAGE)
             yield rows
         if end:
             yield from self._old_blocks(topic, stream, min(end, before - 1))
 
-    def last(self, topic: str) -> Row | None:
+    def last(self, topic: str) -> StoredEvent | None:
         """Return a topic's newest row."""
         rows = self._query(f"{_SELECT} WHERE topic = ? ORDER BY position DESC LIMIT 1", topic)
-        return Row._make(rows[0]) if rows else None
+        return StoredEvent._make(rows[0]) if rows else None
 
     def position_before(self, topic: str, at: int = _LAST, *, least: int = 0, most: int = _LAST) -> int:
         """Return the position after which to read a topic to get the rows written since `at`, in ns.
@@ -552,7 +552,7 @@ class AlreadyRunningError(QuorumError):
 class Cursor:
     """Reads some topics in order and remembers its position. One thread at a time may use it."""
 
-    def __init__(self, store: Store, after: Mapping[str, int], wakes_on: Collection[str] | None = None) -> None:
+    def __init__(self, store: SqliteStore, after: Mapping[str, int], wakes_on: Collection[str] | None = None) -> None:
         """`after` has a position for each topic. A row on one of `wakes_on`, by default on any, ends a wait at once."""
         self._store, self.after = store, dict(after)
         self.wakes_on = frozenset(after if wakes_on is None else wakes_on)
@@ -560,7 +560,7 @@ class Cursor:
         self.read_s = -inf
         """Monotonic time of the last read, unless more rows are known to wait."""
 
-    def read(self, every_s: float = 0.0) -> list[Row]:
+    def read(self, every_s: float = 0.0) -> list[StoredEvent]:
         """Return the next rows, at most `PAGE`.
 
         With `every_s`, rows written by other processes are looked for only once in that many seconds.
@@ -574,14 +574,14 @@ class Cursor:
             self.read_s = -inf
         return rows
 
-    def catch_up(self) -> Iterator[list[Row]]:
+    def catch_up(self) -> Iterator[list[StoredEvent]]:
         """Yield the rows up to the end, page by page."""
         while rows := self.read():
             yield rows
             if len(rows) < PAGE:
                 return
 
-    def poll(self, wait_s: float) -> list[Row]:
+    def poll(self, wait_s: float) -> list[StoredEvent]:
         """Return the next rows, or none after `wait_s`. Call `close` after the last poll."""
         self._store.watch(self, is_watching=True)
         until = time.monotonic() + wait_s
@@ -607,7 +607,7 @@ def _is_public(stream: str) -> bool:
     return "/" in stream
 
 
-def _within(rows: list[Row], after: int, last: int) -> list[Row]:
+def _within(rows: list[StoredEvent], after: int, last: int) -> list[StoredEvent]:
     return rows[bisect_right(rows, after, key=_position) : bisect_right(rows, last, key=_position)]
 
 

@@ -12,9 +12,10 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES, TARGETS
 from quorum.streams.transports.embedded.log import MAX_SKEW_NS, EmbeddedLog
-from quorum.streams.transports.embedded.store import Row, Store
+from quorum.streams.transports.embedded.parts import StoredEvent
+from quorum.streams.transports.embedded.store import SqliteStore
 from quorum.streams.workers.strategy.attached import AttachedStrategies
-from quorum.streams.workers.strategy.worker import Batch, HostedBook
+from quorum.streams.workers.strategy.worker import HostedBook, JournalBatch
 
 
 def strategy_on(event_log: EmbeddedLog, clock: Callable[[], int]) -> AttachedStrategies:
@@ -34,7 +35,7 @@ class _Log:
             return {name: store.position_before(JOURNAL, books[name].now - MAX_SKEW_NS)}
         return {name: 0}
 
-    def read(self, start: int) -> Iterator[Batch]:
+    def read(self, start: int) -> Iterator[JournalBatch]:
         return (_batch(self._store, rows) for rows in self._store.pages({JOURNAL: start}))
 
     def publish(self, answers: Sequence[Event]) -> None:
@@ -53,5 +54,5 @@ class _Log:
         pass
 
 
-def _batch(store: Store, rows: Sequence[Row]) -> Batch:
-    return Batch(list(map(store.event, rows)), rows[-1].position)
+def _batch(store: SqliteStore, rows: Sequence[StoredEvent]) -> JournalBatch:
+    return JournalBatch(list(map(store.event, rows)), rows[-1].position)

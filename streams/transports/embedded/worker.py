@@ -12,10 +12,10 @@ from operator import attrgetter
 from quorum.runtime.garbage_collection import tune_collector
 from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Part, Threads, restart_on_failure, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import Threads, WorkerPart, restart_on_failure, supervise, why_failed
 from quorum.streams.supervisor.shutdown import END_S
-from quorum.streams.transports.embedded.gateway import Gateway
-from quorum.streams.transports.embedded.host import Host
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
+from quorum.streams.transports.embedded.host import EmbeddedHost
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.strategy import strategy_on
 from quorum.streams.workers.sequencer.clock import SteadyClock
@@ -29,19 +29,19 @@ It is short because the host releases the interpreter lock at each SQL statement
 """
 
 
-class Worker:
+class EmbeddedWorker:
     """Runs all roles of one book in this process, on its SQLite log. The process must hold the folder's lock."""
 
     def __init__(self, event_log: EmbeddedLog, registry: Registry, health: Health, clock: SteadyClock) -> None:
         self._log, self._registry, self._health, self._clock = event_log, registry, health, clock
         self._strategy = strategy_on(event_log, clock)
-        self._host = Host(event_log, clock, clock.latest, self._strategy)
+        self._host = EmbeddedHost(event_log, clock, clock.latest, self._strategy)
         self._replaced: ReplacedError | None = None
         health.probe("clock", clock.reason)
 
     @contextmanager
     def deciding(self, stopping: threading.Event) -> Iterator[None]:
-        """Run the sequencer, the desk and the paper executor (the `Host`) in a thread during the block.
+        """Run the sequencer, the desk and the paper executor (the `EmbeddedHost`) in a thread during the block.
 
         That thread sets `stopping` if the book retires or loses its file. Raises ReplacedError in the latter case.
         """
@@ -66,22 +66,22 @@ class Worker:
         self._host.inbox.close()
         stopping.set()
 
-    def run(self, extra_parts: Mapping[str, Callable[[], Part]], stopping: threading.Event) -> None:
+    def run(self, extra_parts: Mapping[str, Callable[[], WorkerPart]], stopping: threading.Event) -> None:
         """Run the strategy, the gateway and further parts until `stopping` is set. Call this while `deciding`.
 
         Raises an executor's UnprotectedError once all parts have ended.
         """
         registry, clock = self._registry, self._clock
         registry.load()
-        parts: dict[str, Callable[[], Part]] = {
+        parts: dict[str, Callable[[], WorkerPart]] = {
             "registry": lambda: registry,
-            "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(Gateway, self._log, clock)),
+            "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(EmbeddedGateway, self._log, clock)),
             "strategy": lambda: self._strategy,
             **extra_parts,
         }
         dangers: list[str] = []
 
-        def work(name: str, make: Callable[[], Part], stop: threading.Event) -> None:
+        def work(name: str, make: Callable[[], WorkerPart], stop: threading.Event) -> None:
             try:
                 supervise(why_failed, self._health, name, make, stop)
             except UnprotectedError as error:

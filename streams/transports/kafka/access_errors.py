@@ -28,7 +28,7 @@ from quorum.streams.transports.kafka.permissions import (
     rights_of,
 )
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.topic_check import SettingsWatch
+from quorum.streams.transports.kafka.topic_check import TopicSettingsWatch
 
 RETRY_S = 5.0
 """Seconds between checks while a right is missing."""
@@ -65,7 +65,7 @@ def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping
     while probe.reason and not stopping.wait(RETRY_S):
         probe.reason = check()
     Threads().start("rights", probe.run, stopping)
-    Threads().start("topic settings", SettingsWatch(kafka).run, stopping)
+    Threads().start("topic settings", TopicSettingsWatch(kafka).run, stopping)
     return not stopping.is_set()
 
 

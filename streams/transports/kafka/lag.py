@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic
 from quorum.streams.transports.kafka.failover import listed_offset
 from quorum.streams.transports.kafka.permissions import Right, denied
@@ -108,7 +108,7 @@ def why_unreachable(kafka: Kafka, topics: Iterable[str] = (BOOKS,)) -> str:
     return ""
 
 
-class JournalLag(Part):
+class JournalLag(WorkerPart):
     """Measures how far this worker's desks are behind the journal. Any thread may call `reason`."""
 
     def __init__(

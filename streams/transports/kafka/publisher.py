@@ -55,7 +55,7 @@ def _partition_for(event: Event, topic: str) -> int:
     return partition_of(event.book) if event.book and topic in BY_BOOK else crc32(key_of(event)) % PARTITIONS_OF[topic]
 
 
-class Publisher:
+class KafkaPublisher:
     """Publishes events to their Kafka topics, in order and without duplicates during its lifetime.
 
     Alerts and dead letters (the `SHARED` topics) may be duplicated, because they are written without idempotence.

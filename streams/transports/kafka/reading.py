@@ -22,7 +22,7 @@ from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.records import entries_of, heads_of, position_of, read_own
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
-from quorum.streams.transports.kafka.wire import FOLLOWED, Place, Position, is_filler
+from quorum.streams.transports.kafka.wire import FOLLOWED, Place, SequencerCheckpoint, is_filler
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
@@ -272,17 +272,17 @@ def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
         return found[topic, partition] if found else reader.bounds(topic, partition)[1]
 
 
-def newest_position(kafka: Kafka, partition: int) -> Position:
+def newest_position(kafka: Kafka, partition: int) -> SequencerCheckpoint:
     """Return each book's last entry number and the input offsets, from a journal partition's newest record."""
     return newest_record(kafka, partition)[1]
 
 
-def newest_record(kafka: Kafka, partition: int) -> tuple[int, Position]:
+def newest_record(kafka: Kafka, partition: int) -> tuple[int, SequencerCheckpoint]:
     """Return the offset of a sequencer's newest journal record, and its position, which lists the running books."""
     for message in backwards(kafka, JOURNAL, partition):
         if position := position_of(message):
             return cast("int", message.offset()), position
-    return 0, Position()
+    return 0, SequencerCheckpoint()
 
 
 def start_of_book(kafka: Kafka, book: str) -> int:

@@ -20,7 +20,7 @@ from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import Headers
 from quorum.streams.supervisor.monitoring.logs import Repeats
-from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, Position, read_frame
+from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, SequencerCheckpoint, read_frame
 from quorum.streams.transports.raw_records import EntryHead, read_head
 
 E = TypeVar("E", bound=Event)
@@ -107,8 +107,8 @@ class JournalRecord(NamedTuple):
         frame = read_frame(self.partition, self.value, self.headers, decode_own)
         return None if frame is None else frame[1]
 
-    def heads(self) -> tuple[Position, list[EntryHead]] | None:
-        """Return the record's `Position`, and the type, id, book, number and time of each entry.
+    def heads(self) -> tuple[SequencerCheckpoint, list[EntryHead]] | None:
+        """Return the record's `SequencerCheckpoint`, and the type, id, book, number and time of each entry.
 
         This works whichever version of Quorum wrote the entries. Return None if no sequencer wrote the record.
         """
@@ -136,7 +136,7 @@ def heads_of(message: Message) -> list[EntryHead]:
     return [] if frame is None else frame[1]
 
 
-def position_of(message: Message) -> Position | None:
+def position_of(message: Message) -> SequencerCheckpoint | None:
     """Return the books' last entry numbers and the input offsets from a journal record's header.
 
     Return None if no sequencer wrote the record.

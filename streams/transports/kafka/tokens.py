@@ -32,7 +32,7 @@ C = TypeVar("C")
 log = getLogger("quorum.tokens")
 
 
-class Token(msgspec.Struct, frozen=True):
+class BearerToken(msgspec.Struct, frozen=True):
     """A bearer token, and its expiry in seconds since 1970."""
 
     value: str
@@ -46,12 +46,12 @@ class Token(msgspec.Struct, frozen=True):
 class Tokens:
     """Keeps a token, and renews it in the background after half of its life. Any thread may use it."""
 
-    def __init__(self, fetch: Callable[[], Token], clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, fetch: Callable[[], BearerToken], clock: Callable[[], float] = time.time) -> None:
         """`fetch` returns a new token, or raises KafkaError."""
         self._fetch, self._clock, self._fetching = fetch, clock, threading.Lock()
-        self._token, self._renew_at = Token("", 0.0), 0.0
+        self._token, self._renew_at = BearerToken("", 0.0), 0.0
 
-    def current(self) -> Token:
+    def current(self) -> BearerToken:
         """Return a valid token. Waits only if there is none, and raises KafkaError if none can be had."""
         if not self._is_valid(self._token):
             with self._fetching:
@@ -61,7 +61,7 @@ class Tokens:
             threading.Thread(target=self._renew_early, name="token", daemon=True).start()
         return self._token
 
-    def _is_valid(self, token: Token) -> bool:
+    def _is_valid(self, token: BearerToken) -> bool:
         return token.expires_at - self._clock() > MIN_LIFE_S
 
     def _renew(self) -> None:
@@ -82,12 +82,12 @@ class Tokens:
 
 
 @cache
-def shared_tokens(fetch: Callable[..., Token], *arguments: str) -> Tokens:
+def shared_tokens(fetch: Callable[..., BearerToken], *arguments: str) -> Tokens:
     """Return the process-wide cache of the login tokens that `fetch(*arguments)` returns."""
     return Tokens(partial(fetch, *arguments))
 
 
-def oauth_token(url: str, client_id: str, secret: str, scope: str) -> Token:
+def oauth_token(url: str, client_id: str, secret: str, scope: str) -> BearerToken:
     """Fetch a token with the grant `client_credentials`. Raises KafkaError."""
     try:
         from authlib.integrations.requests_client import OAuth2Session, OAuthError  # noqa: PLC0415 - optional
@@ -98,7 +98,7 @@ def oauth_token(url: str, client_id: str, secret: str, scope: str) -> Token:
         with OAuth2Session(client_id, secret, scope=scope or None) as session:
             answer = session.fetch_token(url, grant_type="client_credentials", timeout=TIMEOUT_S, allow_redirects=False)
         value = msgspec.convert(answer["access_token"], str)
-        return Token(value, asked_at + float(answer.get("expires_in", ASSUMED_LIFE_S)))
+        return BearerToken(value, asked_at + float(answer.get("expires_in", ASSUMED_LIFE_S)))
     except OAuthError as error:
         code = f" ({error.error})" if error.error in _OAUTH_ERRORS else ""
         raise KafkaError(
@@ -111,7 +111,7 @@ def oauth_token(url: str, client_id: str, secret: str, scope: str) -> Token:
         ) from None
 
 
-def msk_token(region: str) -> Token:
+def msk_token(region: str) -> BearerToken:
     """Sign a token with this process's AWS credentials. Raises KafkaError."""
     try:
         from aws_msk_iam_sasl_signer import MSKAuthTokenProvider  # noqa: PLC0415 - optional
@@ -131,7 +131,7 @@ def msk_token(region: str) -> Token:
             f"AWS_MSK_IAM finds no AWS credentials ({type(error).__name__}); give this process an IAM role, or set"
             " AWS_PROFILE"
         ) from None
-    return Token(value, expires_ms / 1000)
+    return BearerToken(value, expires_ms / 1000)
 
 
 @cache

@@ -18,7 +18,7 @@ from confluent_kafka.admin import AclOperation, ConfigEntry, ConfigResource, Res
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.kafka.cluster import ABSENT, DESCRIBE_TIMEOUT_S, HIDDEN, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import TOPIC, Right, denied
@@ -31,7 +31,7 @@ EVERY_S = 30.0
 log = getLogger("quorum.topics")
 
 
-class Findings(NamedTuple):
+class TopicFindings(NamedTuple):
     """What a check has found in the topics that this user can see."""
 
     unsafe: Sequence[Unsafe] = ()
@@ -56,7 +56,7 @@ def wanted_replicas(kafka: Kafka, brokers: int) -> int:
     return kafka.replicas or (1 if brokers == len(kafka.brokers) == 1 else REPLICAS)
 
 
-def check_topics(kafka: Kafka) -> Findings:
+def check_topics(kafka: Kafka) -> TopicFindings:
     """Read and judge the settings of the existing topics. Raises KafkaError if no broker answers."""
     cluster = Cluster(kafka)
     metadata = cluster.metadata()
@@ -89,7 +89,9 @@ def check_topics(kafka: Kafka) -> Findings:
         else:
             unsafe += unsafe_settings(kafka, topics[name], replicas, config)
     reason = denied(kafka, lacking) if lacking else failure
-    return Findings(unsafe, reason and f"topic settings are not checked, so records could be lost unnoticed: {reason}")
+    return TopicFindings(
+        unsafe, reason and f"topic settings are not checked, so records could be lost unnoticed: {reason}"
+    )
 
 
 def refuse_first_start(kafka: Kafka) -> None:
@@ -106,14 +108,14 @@ def _is_unused(kafka: Kafka) -> bool:
         return False
 
 
-class SettingsWatch(Part):
+class TopicSettingsWatch(WorkerPart):
     """Checks the topics' settings regularly, and reports unsafe ones in the log and as metrics.
 
     The worker stays ready regardless, so that a rolling update does not stall.
     """
 
     def __init__(self, kafka: Kafka) -> None:
-        self._kafka, self._findings = kafka, Findings()
+        self._kafka, self._findings = kafka, TopicFindings()
 
     def turns(self) -> Turns:
         """Check now, and then regularly."""
@@ -124,7 +126,7 @@ class SettingsWatch(Part):
                 metrics.UNCHECKED_TOPICS.set(1)
             yield EVERY_S
 
-    def _report(self, findings: Findings) -> None:
+    def _report(self, findings: TopicFindings) -> None:
         metrics.UNCHECKED_TOPICS.set(bool(findings.unchecked))
         metrics.UNSAFE_SETTINGS.set(len(findings.unsafe))
         known, lines = self._findings.lines(), findings.lines()

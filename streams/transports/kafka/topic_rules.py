@@ -29,7 +29,7 @@ LARGE = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
 CLUSTER_HINT = "# Set $CLUSTER to your connection options: --bootstrap-server HOST:PORT --command-config FILE"
 
 
-class Rule(NamedTuple):
+class TopicRule(NamedTuple):
     """The rule for one topic setting: the value to set, a test for safe values, and the harm of an unsafe value."""
 
     setting: str
@@ -57,12 +57,12 @@ class Unsafe(NamedTuple):
     harm: str
 
 
-def _at_least(setting: str, least: int, harm: str, wanted: int | None = None) -> Rule:
-    return Rule(setting, wanted or least, lambda found: int(found) >= least, harm)
+def _at_least(setting: str, least: int, harm: str, wanted: int | None = None) -> TopicRule:
+    return TopicRule(setting, wanted or least, lambda found: int(found) >= least, harm)
 
 
-def _exactly(setting: str, wanted: str, harm: str) -> Rule:
-    return Rule(setting, wanted, lambda found: found == wanted, harm)
+def _exactly(setting: str, wanted: str, harm: str) -> TopicRule:
+    return TopicRule(setting, wanted, lambda found: found == wanted, harm)
 
 
 _TIMESTAMP_LIMITS = (
@@ -73,25 +73,25 @@ _TIMESTAMP_LIMITS = (
 """Only checked, never set: Kafka's defaults are safe, and each version refuses some of these names."""
 
 
-def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[Rule]:
+def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[TopicRule]:
     days = kafka.days_kept(topic)
     kept_ms = days * MS_PER_DAY if days > 0 else ANY_AGE_MS
     harm = f"deletes records before day {days} ends (see {ENVIRONMENT}RETENTION_DAYS)"
-    yield Rule(
+    yield TopicRule(
         "retention.ms",
         kept_ms if days > 0 else -1,
         lambda found: not 0 <= int(found) < kept_ms,
         harm if days > 0 else "deletes records that a book needs for its whole life",
     )
-    yield Rule("retention.bytes", -1, lambda found: int(found) < 0, "deletes records whatever their age")
+    yield TopicRule("retention.bytes", -1, lambda found: int(found) < 0, "deletes records whatever their age")
     if topic.compacted:
         yield _at_least("min.compaction.lag.ms", MIN_COMPACTION_LAG_MS, "deletes states that a restart may need")
     else:
-        yield Rule("cleanup.policy", "delete", lambda found: "compact" not in found, "keeps one record per key")
+        yield TopicRule("cleanup.policy", "delete", lambda found: "compact" not in found, "keeps one record per key")
     yield _exactly("unclean.leader.election.enable", "false", "lets a broker take over without the newest records")
     in_sync = 2 if replicas >= REPLICAS else 1
     harm = f"with {replicas} replicas either confirms what only one broker has, or can never be met"
-    yield Rule("min.insync.replicas", in_sync, lambda found: in_sync <= int(found) <= replicas, harm)
+    yield TopicRule("min.insync.replicas", in_sync, lambda found: in_sync <= int(found) <= replicas, harm)
     yield _exactly("message.timestamp.type", "CreateTime", "replaces the times of records, also in a restore")
     if topic.name in LARGE:
         harm = f"refuses records that workers send (see {ENVIRONMENT}MAX_MESSAGE_BYTES)"

@@ -37,7 +37,7 @@ Place = tuple[str, int]
 """A topic, without the namespace, and a partition."""
 
 
-class Position(msgspec.Struct, frozen=True):
+class SequencerCheckpoint(msgspec.Struct, frozen=True):
     """A sequencer's checkpoint, stored with each journal record: each book's last entry number, and input offsets."""
 
     seqs: dict[Name, Count] = {}
@@ -68,17 +68,17 @@ def places_of(topics: Iterable[str]) -> list[Place]:
     return [(topic, n) for topic in topics for n in range(PARTITIONS_OF[topic])]
 
 
-def frame_headers(position: Position, count: int) -> Headers:
+def frame_headers(position: SequencerCheckpoint, count: int) -> Headers:
     """Return the headers of a journal record with `count` entries."""
     return [("type", b"frame"), ("count", b"%d" % count), ("position", msgspec.json.encode(position))]
 
 
-_read_position = msgspec.json.Decoder(Position).decode
+_read_position = msgspec.json.Decoder(SequencerCheckpoint).decode
 
 
 def read_frame(
     partition: int, value: bytes, headers: Iterable[tuple[str, Any]], read_line: Callable[[bytes], Any]
-) -> tuple[Position, list[Any]] | None:
+) -> tuple[SequencerCheckpoint, list[Any]] | None:
     """Return the position and the entries of a journal record; None if it is unreadable or no sequencer wrote it.
 
     In a sequencer's record, headers and value agree: one line for each counted entry, books of this partition only,

@@ -25,8 +25,8 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Part, Threads, Turns
-from quorum.streams.workers.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart
+from quorum.streams.workers.alerts.conditions import LOSS_WINDOW_NS, ConditionWatch, Incidents, OpenProblem, misrouted
 from quorum.streams.workers.alerts.delivery import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.workers.alerts.events import report
 from quorum.streams.workers.alerts.fills import TOLD, fill_notices
@@ -58,12 +58,12 @@ READ = (*SCANNED, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
 log = getLogger("quorum.alerts")
 
 
-class Alerting(Part):
+class Alerting(WorkerPart):
     """Base class of the alerts role, which scans the event log for problems and fills and sends notifications."""
 
     def __init__(self, event_log: EventLog, dispatch: Dispatch) -> None:
         self._event_log, self._dispatch = event_log, dispatch
-        self._conditions = Conditions(dispatch.routes.loss_pct)
+        self._conditions = ConditionWatch(dispatch.routes.loss_pct)
         self._offsets: dict[str, int] = {}
         """How far `SCANNED` has been read. It is saved with the notices."""
         self._fills: dict[str, list[PositionChanged]] = {}
@@ -79,7 +79,7 @@ class Alerting(Part):
     def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
         """Read the topics in `READ` for `POLL_S` at a time, and yield whether their ends have been reached."""
 
-    def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterable[Problem]:
+    def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterable[OpenProblem]:
         """Return the problems that only this kind of log can have. `known` are the open incidents."""
         return ()
 
@@ -155,13 +155,13 @@ class Alerting(Part):
             log.warning("the daily summary is late", extra={"error": str(error)})
             self._summarizes_from = time.monotonic() + SUMMARY_RETRY_S
 
-    def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[Problem]:
+    def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[OpenProblem]:
         """Yield the channels that fail, so that the others report them."""
         for courier in couriers:
             PENDING.labels(courier.name).set(len(outbox.pending(courier.name)))
             if courier.failure:
                 text = f"channel {courier.name} fails: {courier.failure}. Its alerts are kept, and sent when it works"
-                yield Problem(f"channel/{courier.name}", "channel", "critical", text)
+                yield OpenProblem(f"channel/{courier.name}", "channel", "critical", text)
 
     def _beat(self, couriers: Sequence[Courier]) -> None:
         """Send a heartbeat to the outside monitor, unless every channel fails."""
@@ -171,10 +171,10 @@ class Alerting(Part):
             threading.Thread(target=_ping, args=(url,), name="heartbeat", daemon=True).start()
 
 
-def _deaf(listeners: dict[str, ChatListener]) -> Iterator[Problem]:
+def _deaf(listeners: dict[str, ChatListener]) -> Iterator[OpenProblem]:
     for name, listener in listeners.items():
         if failure := listener.failure:
-            yield Problem(f"commands/{name}", "channel", "warning", f"channel {name} takes no commands: {failure}")
+            yield OpenProblem(f"commands/{name}", "channel", "warning", f"channel {name} takes no commands: {failure}")
 
 
 def _ping(url: str) -> None:
@@ -184,7 +184,7 @@ def _ping(url: str) -> None:
         log.warning("heartbeat not delivered", extra={"error": str(error)})
 
 
-class Sentinel(Part):
+class Sentinel(WorkerPart):
     """Sends an alert when the event log itself, such as Kafka, is unreachable.
 
     It keeps its notifications in memory instead of in the log, so every process reports every outage.
@@ -208,6 +208,8 @@ class Sentinel(Part):
                     f"{socket.gethostname()} cannot use {self._where}, so nothing is decided and no command works:"
                     f" {self.reason}. Stops that rest at a venue still work; to close a position, do it there"
                 )
-                incidents.update([Problem("log", self._kind, "critical", text)] if self.reason else [], time.time_ns())
+                incidents.update(
+                    [OpenProblem("log", self._kind, "critical", text)] if self.reason else [], time.time_ns()
+                )
                 outbox.commit(time.time_ns())
                 yield PROBE_S

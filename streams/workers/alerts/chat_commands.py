@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from typing import Any, NamedTuple
 
 from quorum.agents.policy.authority import MAX_DELAY_S
-from quorum.connectors.alerts.telegram_bot import Buttons, Request, answers_to
+from quorum.connectors.alerts.telegram_bot import BotRequest, Buttons, answers_to
 from quorum.reports.state import MONEY_WORDS, kind_of_money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -19,7 +19,7 @@ from quorum.schemas.commands import COMMANDS
 from quorum.schemas.errors import QuorumError
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import trade_of
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.commands import POLL_S, command
 from quorum.streams.ops.status import status_of
 from quorum.streams.workers.sequencer.registry import Registry
@@ -37,7 +37,7 @@ WAIT_S = 10.0
 """Seconds to wait for a command to take effect. After that, the reply reports the stage that it has reached."""
 
 
-class Reply(NamedTuple):
+class ChatReply(NamedTuple):
     """A message to the chat that a request came from."""
 
     text: str
@@ -59,7 +59,7 @@ class ChatCommands:
         self._questions: dict[int, _KillQuestion] = {}
         """Each user's open question. A restart voids them."""
 
-    def follow(self, request: Request, verb: str, words: list[str]) -> Iterator[Reply]:
+    def follow(self, request: BotRequest, verb: str, words: list[str]) -> Iterator[ChatReply]:
         """Carry out a written command. Raises QuorumError if it is ambiguous, or one of the log's errors."""
         match verb, words:
             case "status", [] | [_]:
@@ -73,9 +73,9 @@ class ChatCommands:
             case "close", [] | [_] | [_, _]:
                 yield from self._close(request, self._book(verb, words[:-1]), words[-1] if words else "")
             case _:
-                yield Reply(HELP if verb in ("start", "help") else f"Nothing was done. The commands are:\n{HELP}")
+                yield ChatReply(HELP if verb in ("start", "help") else f"Nothing was done. The commands are:\n{HELP}")
 
-    def follow_press(self, request: Request) -> Iterator[Reply]:
+    def follow_press(self, request: BotRequest) -> Iterator[ChatReply]:
         """Carry out the press of a button. Raises as `follow` does."""
         verb, _, code = request.text.partition(" ")
         yield (self._answer_trade if verb in ("confirm", "decline") else self._answer_kill)(request, verb, code)
@@ -92,7 +92,7 @@ class ChatCommands:
             raise QuorumError(f"Nothing was done. Name a book right after /{verb}: {', '.join(x.name for x in books)}")
         return first
 
-    def _send(self, request: Request, verb: str, book: str, **fields: Any) -> tuple[Outcome, Reply]:  # noqa: ANN401
+    def _send(self, request: BotRequest, verb: str, book: str, **fields: Any) -> tuple[CommandOutcome, ChatReply]:  # noqa: ANN401
         now, (kind, _) = time.time_ns(), COMMANDS[verb]
         fields |= {"operator": self._operators[request.user], "reason": f"sent by Telegram user {request.user}"}
         event = kind(id=f"telegram/{request.id}", key=book, occurred_at=now, observed_at=now, **fields)
@@ -100,16 +100,16 @@ class ChatCommands:
         headline = {"done": "Done", "refused": "Refused"}.get(outcome.status, "NOT DONE YET")
         if outcome.status == "done" and outcome.decided:  # an order is not a fill
             headline = "Accepted"
-        return outcome, Reply(f"{headline}. {outcome.sentence(event, WAIT_S)}.")
+        return outcome, ChatReply(f"{headline}. {outcome.sentence(event, WAIT_S)}.")
 
-    def _status(self, books: Collection[Book]) -> list[Reply]:
+    def _status(self, books: Collection[Book]) -> list[ChatReply]:
         with self._log.watcher() as watcher:
             views = [watcher.overview.books[book.name] for book in books]
-            return [Reply("\n".join(status_of(view, time.time_ns()).lines())) for view in views]
+            return [ChatReply("\n".join(status_of(view, time.time_ns()).lines())) for view in views]
 
     # Closing one position
 
-    def _close(self, request: Request, book: Book, name: str) -> Iterator[Reply]:
+    def _close(self, request: BotRequest, book: Book, name: str) -> Iterator[ChatReply]:
         with self._log.watcher() as watcher:
             view = watcher.overview.books[book.name]
             instrument = _position_named(name, view.positions, book.name)
@@ -117,48 +117,52 @@ class ChatCommands:
             if outcome.status == "refused":
                 yield reply
                 return
-            yield Reply(f"{reply.text}\n{_reentry(book)} To be sure that it stays flat, send /pause.")
+            yield ChatReply(f"{reply.text}\n{_reentry(book)} To be sure that it stays flat, send /pause.")
             until = time.monotonic() + WAIT_S
             while instrument in view.positions and time.monotonic() < until:
                 watcher.follow(POLL_S)
         if held := view.positions.get(instrument):
             status = status_of(view, time.time_ns())
-            yield Reply(f"NOT CLOSED YET: {book.name} ({status.state}) still holds {held:f} {instrument}. See /status.")
+            yield ChatReply(
+                f"NOT CLOSED YET: {book.name} ({status.state}) still holds {held:f} {instrument}. See /status."
+            )
         else:
-            yield Reply(f"Closed: {book.name} holds no {instrument}.")
+            yield ChatReply(f"Closed: {book.name} holds no {instrument}.")
 
     # Waiting trades
 
-    def _waiting(self, books: Collection[Book]) -> list[Reply]:
+    def _waiting(self, books: Collection[Book]) -> list[ChatReply]:
         with self._log.watcher() as watcher:
             asked = [each for book in books for each in watcher.overview.books[book.name].waiting(time.time_ns())]
-        return [Reply(f"{x.book}: {trade_of(x)}", answers_to(x.id)) for x in asked] or [Reply("No trade is waiting.")]
+        return [ChatReply(f"{x.book}: {trade_of(x)}", answers_to(x.id)) for x in asked] or [
+            ChatReply("No trade is waiting.")
+        ]
 
-    def _answer_trade(self, request: Request, verb: str, confirmation: str) -> Reply:
+    def _answer_trade(self, request: BotRequest, verb: str, confirmation: str) -> ChatReply:
         with self._log.watcher() as watcher:
             books = {x.id: view.book for view in watcher.overview.in_order() for x in view.waiting(time.time_ns())}
         if confirmation not in books:
-            return Reply("Nothing was done: this trade has been answered, withdrawn or replaced, or has lapsed.")
+            return ChatReply("Nothing was done: this trade has been answered, withdrawn or replaced, or has lapsed.")
         return self._send(request, verb, books[confirmation], confirmation=confirmation)[1]
 
     # The kill switch
 
-    def _ask_about_kill(self, request: Request, book: Book) -> Reply:
+    def _ask_about_kill(self, request: BotRequest, book: Book) -> ChatReply:
         code = secrets.token_hex(8)
         self._questions[request.user] = _KillQuestion(code, book.name, time.time_ns())
         money = f" ({MONEY_WORDS[kind_of_money(book.accounts.values())]})" if book.accounts else ""
-        return Reply(
+        return ChatReply(
             f"Kill {book.name}{money}? That cancels its orders, closes all its positions at the market, and opens "
             f"nothing until you resume it. Answer within {MAX_DELAY_S} s.",
             (("Kill", f"kill {code}"), ("Cancel", f"cancel {code}")),
         )
 
-    def _answer_kill(self, request: Request, verb: str, code: str) -> Reply:
+    def _answer_kill(self, request: BotRequest, verb: str, code: str) -> ChatReply:
         asked = self._questions.get(request.user)
         if asked is None or asked.code != code or time.time_ns() - asked.asked_at > MAX_DELAY_S * NS_PER_S:
-            return Reply("Nothing was done: this question is over, or was put to someone else. Send /kill again.")
+            return ChatReply("Nothing was done: this question is over, or was put to someone else. Send /kill again.")
         del self._questions[request.user]
-        return self._send(request, "kill", asked.book)[1] if verb == "kill" else Reply("Nothing was done.")
+        return self._send(request, "kill", asked.book)[1] if verb == "kill" else ChatReply("Nothing was done.")
 
 
 def _position_named(name: str, held: Collection[str], book: str) -> str:

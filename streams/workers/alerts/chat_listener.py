@@ -14,14 +14,14 @@ from logging import getLogger
 from quorum.agents.policy.authority import MAX_DELAY_S
 from quorum.connectors.alerts.message import fitted
 from quorum.connectors.alerts.routes import Telegram
-from quorum.connectors.alerts.telegram_bot import LONG_POLL_S, MAX_CHARS, Request, TelegramBot
+from quorum.connectors.alerts.telegram_bot import LONG_POLL_S, MAX_CHARS, BotRequest, TelegramBot
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Part, Turns
-from quorum.streams.workers.alerts.chat_commands import MENU, ChatCommands, Reply
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.workers.alerts.chat_commands import MENU, ChatCommands, ChatReply
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 from quorum.streams.workers.sequencer.registry import Registry
 
@@ -45,7 +45,7 @@ NOT_RECORDED = (
 log = getLogger("quorum.telegram")
 
 
-class ChatListener(Part):
+class ChatListener(WorkerPart):
     """Reads the messages of one bot, and replies to its users."""
 
     def __init__(self, settings: Telegram, event_log: EventLog, registry: Registry, outbox: Outbox) -> None:
@@ -54,7 +54,7 @@ class ChatListener(Part):
         self._commands = ChatCommands(event_log, registry, self._operators)
         self._errors: tuple[type[Exception], ...] = (QuorumError, *event_log.errors)
         self._username = ""
-        self._unsent: deque[tuple[int, Reply, float]] = deque()
+        self._unsent: deque[tuple[int, ChatReply, float]] = deque()
         """Each reply with its chat, and the time in s at which it is dropped."""
         self._warns_from_s = 0.0
         self.failure = ""
@@ -82,14 +82,14 @@ class ChatListener(Part):
             self._send_replies()
             yield IDLE_S
 
-    def _receive(self) -> list[Request]:
+    def _receive(self) -> list[BotRequest]:
         if not self._username:
             self._username = self._bot.username().lower()
             with suppress(DeliveryError):  # commands work without it
                 self._bot.show_menu(MENU)
         return self._bot.receive(RETRY_S if self._unsent else LONG_POLL_S)
 
-    def _is_from_user(self, request: Request) -> bool:
+    def _is_from_user(self, request: BotRequest) -> bool:
         """Return whether a listed user wrote in private or in the channel's chat. Others must not read the replies."""
         if request.user in self._operators and request.chat in (request.user, self._chat):
             return True
@@ -99,7 +99,7 @@ class ChatListener(Part):
             log.warning("a Telegram message is ignored: its user or chat is not listed", extra=sender)
         return False
 
-    def _handle(self, request: Request) -> None:
+    def _handle(self, request: BotRequest) -> None:
         for reply in self._replies(request):
             self._unsent.append((request.chat, reply, time.time() + REPLY_WITHIN_S))
             self._send_replies()
@@ -107,22 +107,22 @@ class ChatListener(Part):
             with suppress(DeliveryError):  # the spinner also ends by itself
                 self._bot.acknowledge(request.press)
 
-    def _replies(self, request: Request) -> Iterator[Reply]:
+    def _replies(self, request: BotRequest) -> Iterator[ChatReply]:
         first, *words = request.text.split() or [""]
         verb, _, addressee = first.lower().removeprefix("/").partition("@")
         if not (request.press or (first.startswith("/") and addressee in ("", self._username))):
             if request.chat == request.user:  # in a group, people also talk to each other
-                yield Reply("Nothing was done. /help lists the commands.")
+                yield ChatReply("Nothing was done. /help lists the commands.")
         elif objection := self._objection(request, verb):
-            yield Reply(objection)
+            yield ChatReply(objection)
         else:
             commands = self._commands
             try:
                 yield from commands.follow_press(request) if request.press else commands.follow(request, verb, words)
             except self._errors as error:
-                yield Reply(str(error))
+                yield ChatReply(str(error))
 
-    def _objection(self, request: Request, verb: str) -> str:
+    def _objection(self, request: BotRequest, verb: str) -> str:
         """Return why a user's request is not followed. Otherwise record it, and return an empty string."""
         now, text = time.time_ns(), f"{self._operators[request.user]} sent {request.text!a}"
         if not request.is_original:
@@ -147,7 +147,7 @@ class ChatListener(Part):
                 failing.add(chat)
                 self._unsent.append(unsent)
 
-    def _send(self, chat: int, reply: Reply) -> bool:
+    def _send(self, chat: int, reply: ChatReply) -> bool:
         try:
             self._bot.send(chat, fitted(reply.text.splitlines(), MAX_CHARS), reply.buttons)
         except DeliveryError:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.alerts.routes import Routes
 from quorum.market.calendar import calendars, entry_hours
-from quorum.reports.projection import Mark
+from quorum.reports.projection import EquityPoint
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
@@ -32,7 +32,7 @@ LOSS_WINDOW_NS = NS_PER_DAY + NS_PER_MIN
 _PRICES = frozenset(kind.__name__ for kind in MARKET_EVENTS)
 
 
-class Problem(NamedTuple):
+class OpenProblem(NamedTuple):
     """Something that is wrong right now. `incident` is an id that stays the same for as long as the problem lasts."""
 
     incident: str
@@ -54,14 +54,14 @@ class _Entry(msgspec.Struct, gc=False):
 _entries = msgspec.json.Decoder(_Entry).decode_lines
 
 
-class Conditions:
+class ConditionWatch:
     """Tracks each book's prices, progress and equity, in order to find problems that no event reports."""
 
     def __init__(self, loss_pct: float) -> None:
         self._loss_pct, self._overview = loss_pct, Overview()
         self._priced_at: dict[tuple[str, str], int] = {}
         self._expected_since: dict[tuple[str, str], int] = {}
-        self._marks: dict[str, deque[Mark]] = defaultdict(deque)
+        self._marks: dict[str, deque[EquityPoint]] = defaultdict(deque)
 
     def on_journal(self, frame: bytes, written_at: int) -> None:
         """Note from a journal record when each instrument last had a price, and that the sequencer was alive.
@@ -82,11 +82,11 @@ class Conditions:
         elif isinstance(event, EquityMarked):
             marks = self._marks[event.book]
             if not marks or event.observed_at > marks[-1].at:
-                marks.append(Mark.of(event))
+                marks.append(EquityPoint.of(event))
             while marks[0].at < marks[-1].at - LOSS_WINDOW_NS:
                 marks.popleft()
 
-    def problems(self, books: Iterable[Book], incidents: Mapping[str, NoticeQueued], now: int) -> Iterator[Problem]:
+    def problems(self, books: Iterable[Book], incidents: Mapping[str, NoticeQueued], now: int) -> Iterator[OpenProblem]:
         """Yield the problems that the books have at `now`, in ns.
 
         `incidents` are the problems already reported, by name. Each continues until there is evidence that it has
@@ -96,24 +96,24 @@ class Conditions:
             view = self._overview.books.get(book.name) or BookView(book=book.name)
             stops = [each for each in incidents.values() if each.kind == "stopped" and each.book == book.name]
             for stop in (each for each in stops if view.entry_at <= each.observed_at):
-                yield Problem(stop.incident, stop.kind, stop.severity, stop.text, book.name)
+                yield OpenProblem(stop.incident, stop.kind, stop.severity, stop.text, book.name)
             yield from _missing_workers(view, now, is_stopped=bool(stops))
             is_reported = breaker_incident(book.name, "invariant", book.name) in incidents
             if text := "; ".join(view.venue_problems(now, differences=not is_reported)):
-                yield Problem(f"{book.name}/venue", "venue", "critical", text, book.name)
+                yield OpenProblem(f"{book.name}/venue", "venue", "critical", text, book.name)
             yield from self._loss(book, view)
             for problem in self._stale_prices(book, incidents, now):
                 if problem.incident in incidents or now - view.journal_at <= OLD_NS:  # else: no sequencer
                     yield problem
 
-    def _loss(self, book: Book, view: BookView) -> Iterator[Problem]:
+    def _loss(self, book: Book, view: BookView) -> Iterator[OpenProblem]:
         """Measure the fall in profit, so that a withdrawal is no loss. Skip a book whose own breaker reports it."""
         marks, limit = list(self._marks[book.name]), book.breakers.max_rolling_loss_pct
         if not marks or (limit and limit <= self._loss_pct):
             return
         last = marks[-1]
         if view.begun_at >= last.at - LOSS_WINDOW_NS:
-            marks.append(Mark(view.begun_at, book.cash, Decimal(0)))
+            marks.append(EquityPoint(view.begun_at, book.cash, Decimal(0)))
         lost_pct = max(
             (100 * (each.profit - last.profit) / each.equity for each in marks if each.equity > 0), default=0
         )
@@ -121,9 +121,9 @@ class Conditions:
             text = (
                 f"the book has lost {lost_pct:.1f} % within 24 hours; its equity is {last.equity:,.2f} {book.currency}"
             )
-            yield Problem(f"{book.name}/loss", "loss", "critical", text, book.name)
+            yield OpenProblem(f"{book.name}/loss", "loss", "critical", text, book.name)
 
-    def _stale_prices(self, book: Book, incidents: Collection[str], now: int) -> Iterator[Problem]:
+    def _stale_prices(self, book: Book, incidents: Collection[str], now: int) -> Iterator[OpenProblem]:
         limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
         for instrument, *hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
             place, incident = (book.name, instrument.id), f"{book.name}/stale/{instrument.id}"[:255]
@@ -140,17 +140,17 @@ class Conditions:
                 text = (
                     f"the book has had no fresh price of {instrument.id} for over {limit_s} s, and opens nothing in it"
                 )
-                yield Problem(incident, "stale-data", "warning", text, book.name)
+                yield OpenProblem(incident, "stale-data", "warning", text, book.name)
 
 
-def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[Problem]:
+def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[OpenProblem]:
     book = view.book
     if now - view.journal_at > OLD_NS:
         text = "no sequencer writes the book's journal, so nothing is decided and commands wait"
-        yield Problem(f"{book}/sequencer", "worker", "critical", text, book)
+        yield OpenProblem(f"{book}/sequencer", "worker", "critical", text, book)
     elif view.journal_at - view.entry_at > OLD_NS and not is_stopped:
         text = "the book's desk is missing or behind the journal, so exits and commands are late"
-        yield Problem(f"{book}/desk", "worker", "critical", text, book)
+        yield OpenProblem(f"{book}/desk", "worker", "critical", text, book)
 
 
 class Incidents:
@@ -164,7 +164,7 @@ class Incidents:
         self._outbox, self._grace_ns = outbox, grace_s * NS_PER_S
         self._changed_at: dict[str, int] = {}
 
-    def update(self, problems: Iterable[Problem], now: int) -> None:
+    def update(self, problems: Iterable[OpenProblem], now: int) -> None:
         """Open an incident for each new problem, and resolve those whose problem is gone, after the grace period.
 
         `problems` must be all that exist at `now`, in ns. Incidents of circuit breakers are left alone, because a
@@ -184,7 +184,7 @@ class Incidents:
                 self._outbox.resolve(name, since)
         self._changed_at = {name: since for name, since in self._changed_at.items() if now - since < self._grace_ns}
 
-    def _open(self, name: str, found: dict[str, Problem], now: int) -> None:
+    def _open(self, name: str, found: dict[str, OpenProblem], now: int) -> None:
         """Open an incident, and take it from `found`.
 
         One worker serves many books. Those with the same new problem and the same channels get silent incidents, which
@@ -202,13 +202,13 @@ class Incidents:
             del found[other.incident]
             self._changed_at[other.incident] = first.occurred_at  # its wait is over too
 
-    def _notice(self, problem: Problem) -> NoticeQueued:
+    def _notice(self, problem: OpenProblem) -> NoticeQueued:
         (name, kind, severity, text, book), since = problem, self._changed_at[problem.incident]
         return notice_of(f"{name}/{since}", kind, severity, text, at=since, book=book, incident=name)
 
 
-def misrouted(routes: Routes, known: Collection[str]) -> Iterator[Problem]:
+def misrouted(routes: Routes, known: Collection[str]) -> Iterator[OpenProblem]:
     """Yield the books that routes name but that are not `known`. A typing error would silence a book's alerts."""
     for name in sorted({name for route in routes.routes for name in route.books}.difference(known)):
         text = f"a route names book {name}, which this cluster does not have; correct the routes file, or add the book"
-        yield Problem(f"route/{name}", "channel", "warning", text)
+        yield OpenProblem(f"route/{name}", "channel", "warning", text)

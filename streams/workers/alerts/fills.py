@@ -8,7 +8,7 @@ from logging import getLogger
 from msgspec.structs import replace
 
 from quorum.display import formats
-from quorum.reports.explain.evidence import Reason
+from quorum.reports.explain.evidence import OrderReason
 from quorum.reports.state import MONEY_WORDS, Money, kind_of_money
 from quorum.schemas.base import E
 from quorum.schemas.book.book import Book
@@ -45,7 +45,7 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
     proposals = find(TradeProposed, (each.proposal for each in approvals.values()))
     trail = {**orders, **approvals, **proposals}
     for change in _netted(changes):
-        fill, why = fills.get(change.cause), Reason.of(change.order, lambda _, id: trail.get(id)).why()
+        fill, why = fills.get(change.cause), OrderReason.of(change.order, lambda _, id: trail.get(id)).why()
         if change.order.startswith(EXTERNAL) and not forced_by(change.order):
             why = "someone else has traded at the venue"
         why = why.replace(".py ", " ")  # a chat would take a rule's file for a host name

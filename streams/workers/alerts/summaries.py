@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.alerts.message import fitted
 from quorum.display import formats
-from quorum.reports.projection import Mark
+from quorum.reports.projection import EquityPoint
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -50,7 +50,7 @@ def _activity(event_log: EventLog, status: BookStatus, since: int) -> str:
     start, profit_before, fees = "the start", Decimal(0), dict[str, Decimal]()
     for event in chain.from_iterable(map(reversed, event_log.newest(PORTFOLIO, status.book))):
         if isinstance(event, EquityMarked) and event.observed_at <= since + MARK_DELAY_NS:
-            start, profit_before = f"{formats.moment(event.observed_at)} UTC", Mark.of(event).profit
+            start, profit_before = f"{formats.moment(event.observed_at)} UTC", EquityPoint.of(event).profit
             break
         if isinstance(event, PositionChanged) and event.reason is None:
             fees[event.id] = event.fee  # by id, because a restarted desk repeats its last events

@@ -45,7 +45,7 @@ from quorum.streams.workers.alerts.alerting import (
     Alerting,
     Sentinel,
 )
-from quorum.streams.workers.alerts.conditions import Problem
+from quorum.streams.workers.alerts.conditions import OpenProblem
 from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox
 
@@ -74,9 +74,9 @@ class Alerter(Alerting):
         self._kafka = kafka
         self._transactions = TransactionWatch(kafka, (topic.name for topic in TOPICS))
         self._staffed: set[str] = set()
-        self._lake_problems: list[Problem] = []
+        self._lake_problems: list[OpenProblem] = []
         self._lake_due_at = 0.0
-        self._topic_problems: list[Problem] = []
+        self._topic_problems: list[OpenProblem] = []
         self._topics_due_at = 0.0
 
     def _open_outbox(self) -> Outbox:
@@ -94,14 +94,14 @@ class Alerter(Alerting):
                     self._on_record(reader.topic_of(message), message, outbox)
                 yield reader.at_end.issuperset(_PLACES)
 
-    def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
+    def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
         yield from self._role_problems(self._cluster, known)
         if time.monotonic() >= self._topics_due_at:
             self._topic_problems = topic_problems(self._kafka, known)
             self._topics_due_at = time.monotonic() + topic_check.EVERY_S
         yield from self._topic_problems
         for topic, blocked in groupby(self._transactions.blocked(), attrgetter("topic")):
-            yield Problem(f"blocked/{topic}", "partition", "critical", about_blocked([*blocked]))
+            yield OpenProblem(f"blocked/{topic}", "partition", "critical", about_blocked([*blocked]))
 
     def _starts(self, reader: Reader, saved: dict[str, int]) -> dict[tuple[str, int], int]:
         """Return where to read each partition from.
@@ -139,7 +139,7 @@ class Alerter(Alerting):
                 else:
                     produce(producer, topic, change, 0)
 
-    def _role_problems(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
+    def _role_problems(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
         """Yield the roles whose consumer group had members and has none now, and an archiver that is behind.
 
         Kafka forgets an empty group in time.
@@ -151,7 +151,7 @@ class Alerter(Alerting):
             except KafkaException as error:  # as while its coordinator moves; that must not stop all other alerts
                 log.warning("a role's workers are unknown", extra={"role": role, "error": str(error)})
                 if incident := known.get(f"role/{role}"):
-                    yield Problem(incident.incident, incident.kind, incident.severity, incident.text)
+                    yield OpenProblem(incident.incident, incident.kind, incident.severity, incident.text)
                 yield from self._lake_problems if role == ARCHIVER_GROUP else ()
                 continue
             if group.members or group.state == ConsumerGroupState.EMPTY:
@@ -160,23 +160,23 @@ class Alerter(Alerting):
                 severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"
                 advice = (role == "executor" and why_unreachable(self._kafka, [ORDERS])) or "start one"
                 name = "paper executor" if role == "executor" else role
-                yield Problem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
+                yield OpenProblem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
             if role == ARCHIVER_GROUP:
                 assigned = [
                     (at.topic, at.partition) for each in group.members for at in each.assignment.topic_partitions
                 ]
                 yield from self._lake_lag(cluster, assigned)
 
-    def _lake_lag(self, cluster: Cluster, assigned: Sequence[Place]) -> list[Problem]:
+    def _lake_lag(self, cluster: Cluster, assigned: Sequence[Place]) -> list[OpenProblem]:
         if time.monotonic() >= self._lake_due_at:
             self._lake_problems = self._lake.problems(progress_of(self._kafka, cluster, assigned), time.time_ns())
             self._lake_due_at = time.monotonic() + LAKE_S
         return self._lake_problems
 
 
-def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[Problem]:
+def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[OpenProblem]:
     """Return the topics' unsafe settings. While they cannot be read, the `known` incidents about them stay open."""
-    kept = [Problem(name, x.kind, x.severity, x.text) for name, x in known.items() if name.startswith("topics/")]
+    kept = [OpenProblem(name, x.kind, x.severity, x.text) for name, x in known.items() if name.startswith("topics/")]
     try:
         unsafe, unchecked = topic_check.check_topics(kafka)
     except KafkaError:  # the sentinel reports it
@@ -184,8 +184,8 @@ def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[Prob
     # Without the command itself, which would not survive the defusing of links.
     texts = [f"{fault}; `quorum status` shows how to correct it" for fault, _ in explained(unsafe)]
     # Named by their text, so that an open incident does not hide the same fault in one more topic.
-    found = [Problem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in texts]
-    return [*kept, *found, Problem("topics/unchecked", "topic", "warning", unchecked)] if unchecked else found
+    found = [OpenProblem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in texts]
+    return [*kept, *found, OpenProblem("topics/unchecked", "topic", "warning", unchecked)] if unchecked else found
 
 
 def _change_of(message: Message) -> Change | None:
@@ -201,7 +201,7 @@ class LakeLag:
         self._goals: dict[Place, int] = {}
         self._set_at = 0
 
-    def problems(self, progress: Mapping[Place, tuple[int, int]], now: int) -> list[Problem]:
+    def problems(self, progress: Mapping[Place, tuple[int, int]], now: int) -> list[OpenProblem]:
         """Return one problem if archiving is overdue, or an empty list.
 
         `progress` maps each partition to its archived offset and its end offset.
@@ -219,7 +219,7 @@ class LakeLag:
         names = ", ".join(f"{topic}/{n}" for topic, n in sorted(behind)[:MAX_NAMED]) or "some partitions"
         more = f" and {len(behind) - MAX_NAMED} more" if len(behind) > MAX_NAMED else ""
         text = f"records of {names}{more} have waited over {self._limit_min} minutes for the archiver; read its log"
-        return [Problem(INCIDENT, "lake", "warning", text)]
+        return [OpenProblem(INCIDENT, "lake", "warning", text)]
 
 
 def progress_of(kafka: Kafka, cluster: Cluster, assigned: Collection[Place]) -> dict[Place, tuple[int, int]]:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import PARTITIONS
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.worker import DeskPartition
@@ -24,7 +24,7 @@ class DeskAgent:
         """
         self._kafka = kafka
         self._books = books
-        self._publisher = Publisher(kafka, clock)
+        self._publisher = KafkaPublisher(kafka, clock)
         self.partitions: dict[int, DeskPartition] = {}
         self._elsewhere: set[int] = set()
         """Partitions that other desks have now."""

@@ -73,9 +73,9 @@ def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bo
     if isinstance(request, CorporateActionApplied):
         followed = (each.cause for each in entries if isinstance(each, OtherHoldingChanged))
         return request.action != "dividend" and request.id not in followed
-    if (holding := desk.holdings.get(request.instrument)) is None:
+    if (instrument := desk.instruments.get(request.instrument)) is None:
         return False
-    working = holding.orders.working | holding.orders.protective
+    working = instrument.orders.working | instrument.orders.protective
     if isinstance(request, CancelRequested):
         return request.order in working
     order = working.get(request.id)
@@ -124,7 +124,7 @@ class BookHost:
     def awaits_strategy(self) -> bool:
         """Whether the desk waits for an answer of the strategy or the risk file."""
         desk = self.running.desk
-        return desk is not None and (desk.awaited.overdue_at != NEVER or desk.approvals.checking is not None)
+        return desk is not None and (desk.awaited.overdue_at != NEVER or desk.approval_counts.checking is not None)
 
     def feed(self, entries: Sequence[Event]) -> list[Event]:
         """Process entries in order, skipping those already processed, and return the resulting events.
@@ -175,11 +175,13 @@ class BookHost:
         desk = self.running.desk
         awaited = []
         for order in list(self._unheard.values()):
-            holding = desk.holdings.get(order.instrument) if desk else None
-            if holding is None or not (order.id in holding.orders.working or order.id in holding.orders.protective):
+            instrument = desk.instruments.get(order.instrument) if desk else None
+            if instrument is None or not (
+                order.id in instrument.orders.working or order.id in instrument.orders.protective
+            ):
                 del self._unheard[order.id]
                 continue
-            lot = holding.orders.lots.get(order.protects)
+            lot = instrument.orders.lots.get(order.protects)
             if not order.protects or (lot and lot.held):
                 awaited.append(order)
         return awaited

@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from quorum.agents.desk import Desk
-from quorum.agents.state.breakers import Constraint
+from quorum.agents.state.breakers import Restriction
 from quorum.reports.state import State, kind_of_money, price_state
 from quorum.schemas.base import venue_of
 from quorum.schemas.events.decisions import HALTING
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.streams.supervisor.monitoring.metrics import Standing
+from quorum.streams.supervisor.monitoring.metrics import BookGauges
 from quorum.streams.workers.desk.bookhost import BookHost
 
 
-def standing_of(host: BookHost, progress: JournalProcessed | None) -> Standing | None:
+def standing_of(host: BookHost, progress: JournalProcessed | None) -> BookGauges | None:
     """Return a book's state and stop prices for the metrics.
 
     Return None if there is no new `progress` report and the book has not stopped.
@@ -31,29 +31,29 @@ def standing_of(host: BookHost, progress: JournalProcessed | None) -> Standing |
     else:
         return None
     if desk is None:
-        return Standing(state, "unknown", {})
-    return Standing(state, kind_of_money(desk.book.accounts.values()), dict(_widest_stops(desk)))
+        return BookGauges(state, "unknown", {})
+    return BookGauges(state, kind_of_money(desk.book.accounts.values()), dict(_widest_stops(desk)))
 
 
 def _state(desk: Desk, progress: JournalProcessed) -> State:
-    constraints = desk.breakers.constraints
+    constraints = desk.breakers.restrictions
     commanded = [each.response for each in constraints.values() if each.source == "operator"]
     if "close" in commanded:
         return "closing" if progress.gross_quantity or progress.working_orders else "killed"
     if commanded:
         return "paused"
-    if _is_halted(constraints) or all(_is_halted(each.constraints) for each in desk.listed):
+    if _is_halted(constraints) or all(_is_halted(each.restrictions) for each in desk.listed):
         return "halted"
     return price_state(progress.valuation)
 
 
-def _is_halted(constraints: Mapping[str, Constraint]) -> bool:
+def _is_halted(constraints: Mapping[str, Restriction]) -> bool:
     return any(each.source == "breaker" and each.response in HALTING for each in constraints.values())
 
 
 def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
-    for holding in (each for each in desk.listed if each.position.quantity):
-        orders = holding.orders
+    for instrument in (each for each in desk.listed if each.position.quantity):
+        orders = instrument.orders
         prices = [
             order.level.price
             for order in orders.protective.values()
@@ -61,6 +61,6 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
             if (lot := orders.lots.get(order.protects)) and lot.held
         ]
         if prices:
-            account = desk.book.accounts.get(venue_of(holding.name))
+            account = desk.book.accounts.get(venue_of(instrument.name))
             kept = "simulated" if account is None else "own" if account.kind == "own" else "unknown"
-            yield (holding.name, kept), float(min(prices) if holding.position.quantity > 0 else max(prices))
+            yield (instrument.name, kept), float(min(prices) if instrument.position.quantity > 0 else max(prices))

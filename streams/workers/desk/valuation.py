@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import localcontext
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.ledger.money import CONTEXT, COST_STEP, ZERO, plain, to_step
 from quorum.ledger.rates import converted
@@ -42,43 +42,43 @@ def value_of(desk: Desk) -> BookValue:
 
 def is_blind(desk: Desk, value: BookValue) -> bool:
     """Return whether a book lacks the current price of a position, or of every instrument that it could trade."""
-    if not value.stale or any(desk.holdings[name].position.quantity for name in value.stale):
+    if not value.stale or any(desk.instruments[name].position.quantity for name in value.stale):
         return bool(value.stale)
-    is_stopped = any(each.source == "operator" for each in desk.breakers.constraints.values())
+    is_stopped = any(each.source == "operator" for each in desk.breakers.restrictions.values())
     return not is_stopped and value.stale_count >= sum(not _is_idle(x) for x in desk.listed)
 
 
-def _position(desk: Desk, holding: Holding) -> PositionValue:
-    purchase = desk.accounts.purchases.get(holding.name)
+def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
+    purchase = desk.accounts.purchases.get(instrument.name)
     exchanged, paid = (purchase.cost, purchase.paid) if purchase else (ZERO, ZERO)
-    cost = paid + converted(holding.position.cost - exchanged, desk.rate(holding))
+    cost = paid + converted(instrument.position.cost - exchanged, desk.rate(instrument))
     return PositionValue(
-        instrument=holding.name,
-        price=holding.market.price,
-        priced_at=holding.market.priced_at,
-        unrealised_pnl=plain(to_step(desk.value(holding) - cost, COST_STEP)),
+        instrument=instrument.name,
+        price=instrument.market.price,
+        priced_at=instrument.market.priced_at,
+        unrealised_pnl=plain(to_step(desk.value(instrument) - cost, COST_STEP)),
     )
 
 
-def _is_idle(holding: Holding) -> bool:
+def _is_idle(instrument: InstrumentState) -> bool:
     """Return whether the book needs no prices of an instrument while it is flat."""
-    named = holding.constraints
-    return holding.instrument.closing or holding.is_gone or EXPIRING in named or NOT_CURRENT in named
+    named = instrument.restrictions
+    return instrument.spec.closing or instrument.is_gone or EXPIRING in named or NOT_CURRENT in named
 
 
-def _opens_at(holding: Holding, at: int) -> int:
+def _opens_at(instrument: InstrumentState, at: int) -> int:
     """Return the first time from `at` on at which the market is open, and then `risk.hours`."""
-    for hours in holding.calendar, holding.entry_hours, holding.calendar:
+    for hours in instrument.calendar, instrument.entry_hours, instrument.calendar:
         at = hours.opens_at(at) if hours else at
     return at
 
 
-def _is_stale(desk: Desk, holding: Holding) -> bool:
-    priced_at, limit_s = holding.market.priced_at, max(desk.limits.max_price_age_s, 2 * desk.bar_s)
-    return not priced_at or holding.clock.age(priced_at, desk.now) > limit_s * NS_PER_S
+def _is_stale(desk: Desk, instrument: InstrumentState) -> bool:
+    priced_at, limit_s = instrument.market.priced_at, max(desk.limits.max_price_age_s, 2 * desk.bar_s)
+    return not priced_at or instrument.clock.age(priced_at, desk.now) > limit_s * NS_PER_S
 
 
-def _have_ticks_ceased(desk: Desk, trading: Sequence[Holding]) -> bool:
+def _have_ticks_ceased(desk: Desk, trading: Sequence[InstrumentState]) -> bool:
     """Return whether a book that was getting quotes or trades hears nothing from any of its open markets.
 
     By the age of its prices alone, a book with daily bars would look well for two days after its feed has died. What a

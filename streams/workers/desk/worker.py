@@ -30,11 +30,11 @@ from quorum.schemas.events.operations import BookValue, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_standing, show_value
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import newest_progress, newest_record, read_back, read_events
 from quorum.streams.transports.kafka.records import JournalRecord, entries_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.snapshots import UPGRADE, Snapshots, restore
 from quorum.streams.workers.desk.standing import standing_of
@@ -57,7 +57,7 @@ log = getLogger("quorum.desk")
 class DeskPartition:
     """The books of one journal partition on this worker."""
 
-    def __init__(self, kafka: Kafka, partition: int, books: Sequence[Book], publisher: Publisher) -> None:
+    def __init__(self, kafka: Kafka, partition: int, books: Sequence[Book], publisher: KafkaPublisher) -> None:
         """Start without state; the first record causes a recovery.
 
         `books` are books whose settings are not in their journals, as in a rehearsal.
@@ -94,7 +94,7 @@ class DeskPartition:
         sent = self._publisher.sent
         for record, last, by_book in _joined(records):
             if not by_book and record.entries() is None:
-                self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
+                self._set_aside(RawRecord(JOURNAL, self._partition, record.offset, 0, record.value))
             if self.offset is None or (last >= self.offset and self._has_gaps(by_book)):
                 self._report(sent)
                 self.offset = self._catch_up(record.offset)
@@ -142,7 +142,7 @@ class DeskPartition:
             self._publisher.send(self._progress.popitem()[1], is_watched=not self._progress)
         self._meter.sent(time.time_ns())
 
-    def _set_aside(self, record: Record) -> None:
+    def _set_aside(self, record: RawRecord) -> None:
         """Send a record that no sequencer wrote to the dead letters.
 
         It cannot hide a lost entry, because a book's entries are numbered.

@@ -37,7 +37,7 @@ one instrument, opens no position in it. Few findings are `unsafe`, because an o
 """
 
 
-class Finding(NamedTuple):
+class AccountFinding(NamedTuple):
     """The result of one check. Unless it is `ok`, the text says what to do."""
 
     subject: str
@@ -45,11 +45,11 @@ class Finding(NamedTuple):
     text: str
 
 
-def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: bool) -> Finding:
-    return Finding(subject, "ok", fact) if is_ok else Finding(subject, otherwise, f"{fact}; {advice}")
+def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: bool) -> AccountFinding:
+    return AccountFinding(subject, "ok", fact) if is_ok else AccountFinding(subject, otherwise, f"{fact}; {advice}")
 
 
-def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[Finding]:
+def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[AccountFinding]:
     """Run all checks of the account `name`. Raises VenueError."""
     access, markets = venue.access(), {market.instrument: market for market in venue.markets()}
     yield from check_access(access, cannot_withdraw=cannot_withdraw)
@@ -58,27 +58,27 @@ def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool)
     yield from check_holdings(book, name, venue, markets.values())
     if (needed_s := book.basket_s(name)) > book.risk.max_order_delay_s:
         text = f"if all instruments are entered at once, the last may expire; raise it to {needed_s}"
-        yield Finding("risk.max_order_delay_s", "warning", text)
+        yield AccountFinding("risk.max_order_delay_s", "warning", text)
 
 
-def check_instrument(book: Book, instrument: Instrument, market: Market | None) -> Iterator[Finding]:
+def check_instrument(book: Book, instrument: Instrument, market: Market | None) -> Iterator[AccountFinding]:
     """Check an instrument against the venue's rules. `market` is None if the venue does not list it."""
     if market is None or market.status != "trading":
         fact = "the venue has suspended it" if market else "the venue does not list it"
-        yield Finding(instrument.id, "failed", f"{fact}; check its id, or take it out of the book")
+        yield AccountFinding(instrument.id, "failed", f"{fact}; check its id, or take it out of the book")
     if market:
         yield from _check_market(instrument, market)
         yield from _check_costs(book, market)
 
 
-def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[Finding]:
+def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[AccountFinding]:
     """Check the API key's permissions, the clock's skew and the account's settings.
 
     `cannot_withdraw` is the operator's assurance that the key cannot withdraw funds, for venues that do not report
     this.
     """
     if access.can_trade is None:
-        yield Finding("key", "warning", "the venue does not say whether it may trade; the first order will show")
+        yield AccountFinding("key", "warning", "the venue does not say whether it may trade; the first order will show")
     else:
         fact = "may trade" if access.can_trade else "may not trade"
         yield _found("key", fact, "unsafe", "allow it at the venue", is_ok=access.can_trade)
@@ -92,10 +92,10 @@ def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[Finding]:
     fact = "the venue does not tell its time" if skew is None else f"{skew:+} ms from the venue's"
     yield _found("clock", fact, "warning", "check NTP", is_ok=skew is not None and abs(skew) <= MAX_SKEW_MS)
     for problem in access.problems:
-        yield Finding("account", "unsafe", problem)
+        yield AccountFinding("account", "unsafe", problem)
 
 
-def _check_market(ours: Instrument, market: Market) -> Iterator[Finding]:
+def _check_market(ours: Instrument, market: Market) -> Iterator[AccountFinding]:
     kind = "spot" if market.kind == "margin" else market.kind
     rules: tuple[tuple[str, object, bool, Verdict], ...] = (
         ("kind", kind, ours.kind == kind, "warning" if market.kind == "margin" else "failed"),
@@ -110,13 +110,17 @@ def _check_market(ours: Instrument, market: Market) -> Iterator[Finding]:
     if market.kind == "spot":
         yield _found(ours.id, "cannot be sold short", "failed", "set `shortable: false`", is_ok=not ours.shortable)
     if not market.has_stops:
-        yield Finding(ours.id, "warning", "stops cannot rest at this venue; they work only while the executor runs")
+        yield AccountFinding(
+            ours.id, "warning", "stops cannot rest at this venue; they work only while the executor runs"
+        )
 
 
-def _check_costs(book: Book, market: Market) -> Iterator[Finding]:
+def _check_costs(book: Book, market: Market) -> Iterator[AccountFinding]:
     if market.quote != book.currency:
         verdict: Verdict = "warning" if {market.quote, book.currency} <= DOLLARS else "unsafe"
-        yield Finding(market.instrument, verdict, f"is quoted in {market.quote}; set the book's `currency` to that")
+        yield AccountFinding(
+            market.instrument, verdict, f"is quoted in {market.quote}; set the book's `currency` to that"
+        )
     for setting in ("maker_bps", "taker_bps"):
         ours, theirs = Decimal(str(getattr(book.venue.at(market.instrument), setting))), getattr(market, setting)
         fact = f"{setting} is {_shown(ours)}, at the venue {_shown(theirs)}"
@@ -124,7 +128,7 @@ def _check_costs(book: Book, market: Market) -> Iterator[Finding]:
         yield _found(market.instrument, fact, "warning", advice, is_ok=theirs is not None and ours >= theirs)
 
 
-def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market]) -> Iterator[Finding]:
+def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market]) -> Iterator[AccountFinding]:
     """Check the account's balances, holdings and open orders against the book.
 
     The book's log is not read, so only an order at the venue can show that the book has traded before.
@@ -138,7 +142,7 @@ def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market
     for market in markets:
         id, orders = market.instrument, venue.open_orders(market.instrument)
         own = sum(sealed(book.name, order.id) == order.id for order in orders)
-        yield Finding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
+        yield AccountFinding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
         held = holdings.positions.get(id, Decimal(0))
         is_declared = abs(held) - covered(account.other_holdings.get(id, Decimal(0)), held) < market.lot_size
         advice = "a new book needs that in `other_holdings`; for a running one, use `quorum venue check --reconcile`"

@@ -16,16 +16,16 @@ from typing import Protocol, runtime_checkable
 from quorum.agents.executor import messages as m
 from quorum.agents.executor import unlogged
 from quorum.agents.executor.core import blank, restore, resumed, step, unsafe_to_leave
-from quorum.agents.executor.state import Difference, State
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.venues.protocol import IncompleteError, Venue
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Refusal
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Part, Turns, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, supervise, why_failed
 
 IDLE_S = 0.1
 PATIENCE_NS = NS_PER_S // 2
@@ -36,7 +36,7 @@ A commit to the log usually takes milliseconds.
 _logger = logging.getLogger(__name__)
 
 
-class Log(Protocol):
+class ExecutorLog(Protocol):
     """The executor's view of the event log: a book's order requests on `orders`, and its own records on `fills`."""
 
     def read(self) -> Iterable[Event]:
@@ -50,11 +50,11 @@ class Log(Protocol):
 class CachingLog(Protocol):
     """A log that need not be read from its start."""
 
-    def replayed(self, start: State) -> State:
+    def replayed(self, start: ExecutorState) -> ExecutorState:
         """Return the state that results from applying all of the log's records to the blank state `start`."""
 
 
-class Standby(Part):
+class Standby(WorkerPart):
     """Keeps placing protective stops from a second thread, while the executor waits for the event log or recovers."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
@@ -65,14 +65,14 @@ class Standby(Part):
         """What the driver will send once the log has answered."""
         self.is_stopping = False
         """Whether the process is about to end, so that entries whose fills would need a stop are canceled."""
-        self._state: State | None = None
-        self._copy: State | None = None
+        self._state: ExecutorState | None = None
+        self._copy: ExecutorState | None = None
         self._starts_at = NEVER
         self._sent: list[m.Command] = []
         """Its changes that the venue has not refused, and that no driver knows of."""
 
     @contextmanager
-    def relieved(self, state: State) -> Iterator[bool]:
+    def relieved(self, state: ExecutorState) -> Iterator[bool]:
         """Suspend the standby during the block, so that only the driver calls the venue.
 
         Yield whether the standby has placed or canceled an order since the previous such block.
@@ -143,9 +143,9 @@ class Driver:
     def __init__(
         self,
         book: str,
-        account: Account,
+        account: AccountSettings,
         venue: Venue,
-        log: Log,
+        log: ExecutorLog,
         clock: Callable[[], int],
         standby: Standby | None = None,
     ) -> None:
@@ -204,20 +204,20 @@ def _attempt(book: str, venue: Venue, command: m.Command) -> object:
         return error
 
 
-def _answer(now: int, command: m.Command, result: object) -> m.Answer:
+def _answer(now: int, command: m.Command, result: object) -> m.VenueAnswer:
     if isinstance(result, IncompleteError):
-        result = m.Failure(str(result), tuple(result.trades))
+        result = m.VenueFailure(str(result), tuple(result.trades))
     elif isinstance(result, ThrottledError):
-        result = m.Failure(is_throttled=True)
+        result = m.VenueFailure(is_throttled=True)
     elif isinstance(result, VenueError):
-        result = m.Failure(str(result) if isinstance(result, UnreadableError) else "")
-    return m.Answer(now, command, result)
+        result = m.VenueFailure(str(result) if isinstance(result, UnreadableError) else "")
+    return m.VenueAnswer(now, command, result)
 
 
 def compare(
-    book: str, account: Account, venue: Venue, history: Iterable[Event], clock: Callable[[], int]
-) -> tuple[list[Difference], list[Event]]:
-    """Reconcile once without placing, canceling or writing anything. `history` is what `Log.read` returns.
+    book: str, account: AccountSettings, venue: Venue, history: Iterable[Event], clock: Callable[[], int]
+) -> tuple[list[VenueMismatch], list[Event]]:
+    """Reconcile once without placing, canceling or writing anything. `history` is what `ExecutorLog.read` returns.
 
     Return the differences, and the events that an executor would write to catch up. Raises VenueError.
     """
@@ -231,7 +231,7 @@ def compare(
         if not commands:
             return list(state.differences), missed
         for command in commands:
-            missed += step(state, m.Answer(now, command, _call(venue, command)))[1]
+            missed += step(state, m.VenueAnswer(now, command, _call(venue, command)))[1]
 
 
 def _call(venue: Venue, command: m.Command) -> object:  # noqa: C901, PLR0911 # one per method of the port

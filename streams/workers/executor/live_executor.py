@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from quorum.agents.executor import share_count
 from quorum.agents.executor.core import unsafe_to_leave
 from quorum.agents.executor.entries import exposed
-from quorum.agents.executor.messages import Halt, Kill, Pause
+from quorum.agents.executor.messages import BookPause, Halt, Kill
 from quorum.agents.executor.protection import blocked_by
 from quorum.agents.executor.reconcile import unfinished
 from quorum.agents.executor.state import RECONCILE_NS
@@ -42,10 +42,10 @@ from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import SILENT_NS
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import Gauge
-from quorum.streams.supervisor.restart_loop import Part, Probe, Threads, Turns, restart_on_failure
+from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerPart, restart_on_failure
 from quorum.streams.supervisor.shutdown import end_process
 from quorum.streams.workers.executor.account_checks import check_access, check_instrument, disagreement
-from quorum.streams.workers.executor.driver import IDLE_S, Driver, Log, Standby
+from quorum.streams.workers.executor.driver import IDLE_S, Driver, ExecutorLog, Standby
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import POLL_S, Registry
 
@@ -112,13 +112,13 @@ def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool
     return not stopping.is_set()
 
 
-def turn(driver: Driver, orders: Orders) -> None:
+def turn(driver: Driver, orders: OrderSource) -> None:
     """Make one call to the venue, then take new orders. Wait for them only if there was nothing to do."""
     for request in orders.poll(0 if driver.work() else IDLE_S):
         driver.submit(request)
 
 
-def wind_down(driver: Driver, orders: Orders, clock: Callable[[], int]) -> None:
+def wind_down(driver: Driver, orders: OrderSource, clock: Callable[[], int]) -> None:
     """Cancel the entries whose fills would need a stop, and place the stops that are lacking, for a limited time."""
     state, deadline = driver.state, clock() + WIND_DOWN_NS
     state.is_stopping = True
@@ -129,7 +129,7 @@ def wind_down(driver: Driver, orders: Orders, clock: Callable[[], int]) -> None:
         turn(driver, orders)
 
 
-class Orders(Protocol):
+class OrderSource(Protocol):
     """Follows a book's orders and cancels."""
 
     def poll(self, wait_s: float) -> Sequence[Any]:
@@ -139,7 +139,7 @@ class Orders(Protocol):
         """Disconnect."""
 
 
-class Halts(Protocol):
+class HaltSource(Protocol):
     """Follows pauses and kills on `control`, so that they work while the desk does not."""
 
     def poll(self, book: Book, now: int) -> Iterable[Halt]:
@@ -149,10 +149,10 @@ class Halts(Protocol):
         """Disconnect."""
 
 
-class OwnLog(Log, Protocol):
+class OwnLog(ExecutorLog, Protocol):
     """The driver's log, which no other executor of the book and venue can write."""
 
-    def new_orders(self) -> Orders:
+    def new_orders(self) -> OrderSource:
         """Return a reader of the order and cancel requests that come after those that `read` has returned."""
 
     def report(self, report: ExecutorReported) -> None:
@@ -171,11 +171,11 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
     is_recent = sent_at - MAX_AGE_NS <= command.occurred_at <= sent_at + MAX_CLOCK_SKEW_NS
     is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
     is_obeyed = is_recent and is_for_here and not Authority().refuse(book, replace(command, observed_at=sent_at))
-    kind = Pause if isinstance(command, BookPaused) or command.occurred_at < now - MAX_AGE_NS else Kill
+    kind = BookPause if isinstance(command, BookPaused) or command.occurred_at < now - MAX_AGE_NS else Kill
     return kind(min(command.occurred_at, now)) if is_obeyed else None
 
 
-class Executing(Part):
+class Executing(WorkerPart):
     """Executes a running book's orders at one venue, within the limits of the local file `book`."""
 
     def __init__(
@@ -241,7 +241,7 @@ class Executing(Part):
         """Become the only executor of the book at the venue."""
 
     @abstractmethod
-    def _halts(self) -> Halts:
+    def _halts(self) -> HaltSource:
         """Start to follow pauses and kills."""
 
     def _check_account(self) -> None:

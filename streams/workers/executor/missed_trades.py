@@ -16,13 +16,13 @@ from typing import Annotated
 import msgspec
 
 from quorum.agents.executor.core import restore
-from quorum.agents.executor.state import InstrumentState, Placed, State
+from quorum.agents.executor.state import ExecutorState, Placed, TradedInstrument
 from quorum.agents.executor.trades import book_missed, fill_id
 from quorum.connectors.venues.protocol import Venue
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderFilled
@@ -85,7 +85,7 @@ def read_statement(path: Path) -> list[MissedTrade]:
 def records_of(
     trades: Iterable[MissedTrade],
     book: str,
-    account: Account,
+    account: AccountSettings,
     venue: Venue,
     clock: Callable[[], int],
     history: Sequence[Event],
@@ -111,7 +111,7 @@ def records_of(
     return records
 
 
-def _placement(state: State, trade: MissedTrade) -> tuple[InstrumentState, Placed]:
+def _placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedInstrument, Placed]:
     known = [(inst, each) for inst in state.instruments.values() for each in (*inst.past.values(), *inst.live.values())]
     found = [(inst, each) for inst, each in known if trade.order in (each.placement.id, *each.venue_orders)]
     if len(found) == 1:
@@ -141,7 +141,7 @@ def _is_booked(trade: MissedTrade, name: str, placed: Placed, events: Iterable[E
     return True
 
 
-def _objection(trade: MissedTrade, inst: InstrumentState, placed: Placed, venue: Venue, now: int) -> str:
+def _objection(trade: MissedTrade, inst: TradedInstrument, placed: Placed, venue: Venue, now: int) -> str:
     sent, earliest = placed.placement, placed.order.request.observed_at - NS_PER_MIN  # the venue's clock may differ
     if not earliest <= trade.at <= now:
         return "is dated before its order or in the future"
@@ -154,7 +154,7 @@ def _objection(trade: MissedTrade, inst: InstrumentState, placed: Placed, venue:
     return ""
 
 
-def _as_report(trade: MissedTrade, inst: InstrumentState, placed: Placed) -> TradeReport:
+def _as_report(trade: MissedTrade, inst: TradedInstrument, placed: Placed) -> TradeReport:
     return TradeReport(
         id=trade.trade,
         venue_order=trade.order,
@@ -168,7 +168,7 @@ def _as_report(trade: MissedTrade, inst: InstrumentState, placed: Placed) -> Tra
     )
 
 
-def _confirm(after: State, records: Sequence[Event], venue: Venue) -> None:
+def _confirm(after: ExecutorState, records: Sequence[Event], venue: Venue) -> None:
     """Raise QuorumError unless the venue bears out `after`, a state with the new fills and all that it still lists."""
     holdings = venue.holdings()
     for fill in (each for each in records if isinstance(each, OrderFilled)):

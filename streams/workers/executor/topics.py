@@ -15,7 +15,7 @@ from typing import NamedTuple, cast
 from confluent_kafka import Message
 
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import Order
+from quorum.agents.executor.state import RequestedOrder
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError, SecretError
@@ -48,7 +48,7 @@ MAX_RECORDS = 1000
 log = getLogger("quorum.executor")
 
 
-class History(NamedTuple):
+class OrderHistory(NamedTuple):
     """A book's orders and executions, as read from the topics `orders` and `fills`."""
 
     events: list[Event]
@@ -75,7 +75,7 @@ class History(NamedTuple):
         return copier
 
 
-def history(kafka: Kafka, book: str, signer: Signer | None = None) -> History:
+def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHistory:
     """Read a book's order requests and executions from the topics `orders` and `fills`.
 
     To trade on the result, pass a `signer` to verify the records. Without one, forged records are included unless an
@@ -114,8 +114,8 @@ def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmar
 
 def history_of(
     requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int, signer: Signer | None = None
-) -> History:
-    """Build a `History` from a book's `requests` on topic `orders` and its records on topic `fills`.
+) -> OrderHistory:
+    """Build a `OrderHistory` from a book's `requests` on topic `orders` and its records on topic `fills`.
 
     Forged records are dropped, and lost requests are recovered from their backups on `fills`. `orders_end` is the
     offset after the last record read from `orders`.
@@ -126,7 +126,7 @@ def history_of(
     recovered, loss = recover(requests, fills, now)
     usable, orphans = _find_orphans(recovered, [each for each in fills if not isinstance(each, RequestCopied)])
     reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
-    return History(
+    return OrderHistory(
         [*recovered, *usable],
         orders_end,
         frozenset(each.order for each in orphans),
@@ -164,7 +164,7 @@ def _is_late_stop(event: PlacementStarted, request: OrderRequested | None) -> bo
     """Return whether a placement is an unlogged or attached stop. Those may turn up after their order has ended."""
     if request is None or request.order_type != "stop" or not request.reduce_only:
         return False
-    stop = Order(request, "stop", 0)
+    stop = RequestedOrder(request, "stop", 0)
     return stop.is_unlogged(event.id) or event.id == stop.attached_id(event.book)
 
 
@@ -204,10 +204,10 @@ def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
             yield cast("Request", event)
 
 
-class Orders:
+class KafkaOrders:
     """Follows a book's orders and cancels."""
 
-    def __init__(self, kafka: Kafka, book: str, past: History, copier: Copier | None = None) -> None:
+    def __init__(self, kafka: Kafka, book: str, past: OrderHistory, copier: Copier | None = None) -> None:
         """Start where `past` ends."""
         self._book, self._orphaned, self._copier, self._decided_at = book, past.orphaned, copier, past.decided_at
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): past.orders_end})
@@ -240,7 +240,7 @@ class FencedLog:
     def __init__(self, kafka: Kafka, book: str, venue: str, secret: str) -> None:
         self._kafka, self._book, self._venue, self._signer = kafka, book, venue, Signer(venue, secret)
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self._past, self._copier = History([], 0), Copier(venue)
+        self._past, self._copier = OrderHistory([], 0), Copier(venue)
 
     def read(self) -> list[Event]:
         found = history(self._kafka, self._book, self._signer)
@@ -250,9 +250,9 @@ class FencedLog:
             self.append(found.unreported)  # halts the book
         return found.events
 
-    def new_orders(self) -> Orders:
+    def new_orders(self) -> KafkaOrders:
         """Return a reader of the order and cancel requests that come after those that `read` has returned."""
-        return Orders(self._kafka, self._book, self._past, self._copier)
+        return KafkaOrders(self._kafka, self._book, self._past, self._copier)
 
     def append(self, events: Sequence[Event]) -> None:
         self._commit_with_copies(events, events[0].observed_at)

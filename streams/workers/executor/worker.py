@@ -25,7 +25,7 @@ from quorum.streams.workers.sequencer.clock import SteadyClock
 MAX_POLL_RECORDS = 500
 
 
-class Halts:
+class KafkaHalts:
     """Follows pauses and kills on `control`. A repeated halt is harmless: it ends only what was decided before it."""
 
     def __init__(self, kafka: Kafka, book: str) -> None:
@@ -74,8 +74,8 @@ class VenueExecutor(Executing):
         self._yield_to_successor()
         return FencedLog(self._kafka, self._book.name, self._name, self._secret)
 
-    def _halts(self) -> Halts:
-        return Halts(self._kafka, self._book.name)
+    def _halts(self) -> KafkaHalts:
+        return KafkaHalts(self._kafka, self._book.name)
 
     def _yield_to_successor(self) -> None:
         """Raise ReplacedError if another executor has reported since this one did.

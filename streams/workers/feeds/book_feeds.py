@@ -16,7 +16,7 @@ from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, FeedError, LogError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, clock_id
@@ -27,9 +27,9 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
-from quorum.streams.ops.warmup import WarmUp
+from quorum.streams.ops.warmup import WarmUpSender
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Part, Threads, Turns, supervise
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, supervise
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.workers.feeds.feed_host import FeedAlert, FeedHost, newest_events
 from quorum.streams.workers.feeds.feed_kinds import open_feed
@@ -45,7 +45,7 @@ class FeedPlan:
     """Chooses the feeds for a set of books: those configured explicitly, and those that the instruments imply."""
 
     def __init__(
-        self, given: Mapping[str, Kind], url: str = "", priced_like: Mapping[str, Account] | None = None
+        self, given: Mapping[str, Kind], url: str = "", priced_like: Mapping[str, AccountSettings] | None = None
     ) -> None:
         """`given` are the feeds of a file. `url` replaces the addresses of the venues.
 
@@ -102,7 +102,7 @@ def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
     return [(BarClosed, each.id) for each in book.instruments if each.id in keys]
 
 
-class BookFeeds(Part):
+class BookFeeds(WorkerPart):
     """Runs the feeds that the named books need, and starts and stops feeds as those books' settings change."""
 
     def __init__(
@@ -221,7 +221,7 @@ class BookFeeds(Part):
             return
         if outage:
             self._alert(book, "info", f"the feed {outage.feed} works again, and the book has its history")
-        yield from WarmUp(self._log, lambda: histories).turns()
+        yield from WarmUpSender(self._log, lambda: histories).turns()
         ends |= history_ends(histories)
 
     def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedHost:

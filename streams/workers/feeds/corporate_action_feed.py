@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.archive.action_rules import action_id, at_local_midnight, order_of
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.run import read_batches
-from quorum.archive.importers.settings import Settings, check_options
+from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import ActionsFeed
 from quorum.schemas.base import NS_PER_DAY
@@ -25,7 +25,7 @@ CATCH_UP_NS = 4 * NS_PER_DAY
 """Age in ns up to which a missed corporate action is still published. A book ignores those already applied."""
 
 
-class Actions:
+class ActionsFile:
     """A file of corporate actions. It is read again at every poll."""
 
     streams: tuple[Stream, ...] = ()
@@ -39,7 +39,7 @@ class Actions:
 
     def _read(self) -> list[CorporateActionTaken]:
         path, zone = Path(self._settings.path), self._settings.tz
-        settings = Settings(kind="actions", instrument=self._settings.instrument, tz=zone)
+        settings = ImportSettings(kind="actions", instrument=self._settings.instrument, tz=zone)
         try:
             check_options(settings)
             tables = [batch.table.drop_columns(ROW) for batch in read_batches(path, path.parent, settings)]

@@ -23,7 +23,7 @@ from quorum.schemas.events.notices import Severity
 from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 POLL_S = 0.2
@@ -145,7 +145,7 @@ class HostSink:
         return self._check_split(key, at)
 
 
-class FeedHost(Part):
+class FeedHost(WorkerPart):
     """A feed, run as part of a worker."""
 
     def __init__(

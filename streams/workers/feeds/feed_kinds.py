@@ -19,15 +19,15 @@ from quorum.connectors.feeds.settings import (
 )
 
 _FEEDS = {
-    ExchangeFeed: "quorum.connectors.feeds.exchange:Exchange",
-    ActionsFeed: "quorum.streams.workers.feeds.corporate_action_feed:Actions",
+    ExchangeFeed: "quorum.connectors.feeds.exchange:CcxtFeed",
+    ActionsFeed: "quorum.streams.workers.feeds.corporate_action_feed:ActionsFile",
     IbFeed: "quorum.connectors.feeds.ib:InteractiveBrokers",
     XFeed: "quorum.connectors.feeds.x:X",
     NewsApiFeed: "quorum.connectors.feeds.newsapi:NewsApi",
     RssFeed: "quorum.connectors.feeds.rss:Rss",
     SourceFeed: "quorum.connectors.feeds.source:PolledSource",
     FilesFeed: "quorum.streams.workers.feeds.file_feed:Files",
-    WebhookFeed: "quorum.connectors.feeds.webhook:Webhook",
+    WebhookFeed: "quorum.connectors.feeds.webhook:WebhookServer",
 }
 """Module and class of each kind. They are imported when used, because ccxt, aiohttp and pyarrow are slow to load."""
 

@@ -16,18 +16,18 @@ from typing import Any
 import pyarrow as pa
 import watchfiles
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import pick
 from quorum.archive.importers.raw_tables import ROW, record_table
-from quorum.archive.importers.report import Report
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.report import ImportReport
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.importers.text_keys import one_row_per_key
 from quorum.archive.importers.texts import FirstKey, text_batch
 from quorum.archive.importers.timestamps import with_times
 from quorum.connectors.external_data import printable
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import FilesFeed
-from quorum.connectors.feeds.tail import MAX_LINE_BYTES, Tail, record_of
+from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, record_of
 from quorum.connectors.feeds.texts import TextPublisher, text_event
 from quorum.schemas.errors import ArchiveError, FeedError
 
@@ -45,7 +45,7 @@ class _File:
     """A file that is kept open."""
 
     path: Path
-    tail: Tail
+    tail: FileTail
     first_key: FirstKey = field(default_factory=dict)
     resent_size: int = 0
     """Size of the part that may have been published before, by an earlier run or before the file was rewritten."""
@@ -61,7 +61,7 @@ class Files:
         )
         self.streams = self._publisher.streams
         """Empty if a column of the file contains the keys."""
-        self._import = Settings(
+        self._import = ImportSettings(
             kind=settings.publish,
             key=_ANY_KEY if settings.keys else settings.key,
             source=settings.source,
@@ -116,7 +116,7 @@ class Files:
             with suppress(FileNotFoundError):  # removed since the folder was listed
                 state = path.stat()
                 if (file_id := (state.st_dev, state.st_ino)) not in files:
-                    tail = Tail(path)
+                    tail = FileTail(path)
                     files[file_id] = _File(path, tail, resent_size=tail.size if is_first else 0)
                 present.add(file_id)
         for file_id, file in list(files.items()):
@@ -134,7 +134,7 @@ class Files:
 
     def _publish(self, sink: Sink, file: _File, rows: dict[int, dict[str, Any]], *, is_resent: bool) -> None:
         """Publish the texts of these rows, given by line. Rows that an import would drop are refused one by one."""
-        batch = Batch(self._import, Report(source=file.path.name, kind=self._settings.publish))
+        batch = ImportBatch(self._import, ImportReport(source=file.path.name, kind=self._settings.publish))
         try:
             picked = pick(record_table(list(rows.values()), list(rows)), batch)
             picked = picked if self._import.key else one_row_per_key(picked, batch)

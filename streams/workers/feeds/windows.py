@@ -1,7 +1,7 @@
 """Collects a stream's records by interval, and publishes each interval's results once, in order, even after a crash.
 
-An interval is over once a record has been seen that was observed `LATENESS_NS` after its end. A `Mark` of a few numbers
-stores the progress: a successor that continues from it publishes the same results again, with the same ids.
+An interval is over once a record has been seen that was observed `LATENESS_NS` after its end. A `Watermark` of a few
+numbers stores the progress: a successor that continues from it publishes the same results again, with the same ids.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def _number(id: str) -> int:
     return int.from_bytes(blake2b(id.encode(), digest_size=8).digest()) >> 1
 
 
-class Mark(msgspec.Struct, frozen=True):
+class Watermark(msgspec.Struct, frozen=True):
     """The watermark of a `Windows`: which time windows are finished, and which are too incomplete to publish."""
 
     finished_at: int = 0
@@ -98,7 +98,7 @@ class Windows:
         self._row, self._empty, self._results = row, empty, results
         self._open: dict[tuple[int, str, int], _Open] = {}
         self._next_end = NEVER
-        self.mark = Mark()
+        self.mark = Watermark()
         self.late = 0
         """Records that arrived after their interval was finished, counted once per interval."""
 
@@ -143,9 +143,9 @@ class Windows:
                 yield from self._results(found.rows, key, interval_ns)
         self._next_end = min((end for end, _, _ in self._open), default=NEVER)
 
-    def mark_before(self, end: int) -> Mark:
+    def mark_before(self, end: int) -> Watermark:
         """Return the watermark to resume from in order to publish all windows that end at or after `end`, in ns."""
-        return Mark(end + LATENESS_NS - 1, min((end - 1) // length * length for length in self._intervals))
+        return Watermark(end + LATENESS_NS - 1, min((end - 1) // length * length for length in self._intervals))
 
     def first_needed(self, place: Place, after: int) -> int:
         """Return the first offset of a partition that is still needed, or `after` if none is."""

@@ -30,12 +30,12 @@ from quorum.streams.supervisor.monitoring.metrics import PROCESSED, PROCESSED_LA
 from quorum.streams.transports.kafka.faust.application import Handler
 from quorum.streams.transports.kafka.faust.fetching import Fetched
 from quorum.streams.transports.kafka.lag import bounds_of, current_places
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, backwards
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import Place
-from quorum.streams.workers.feeds.windows import Mark, Windows, bar_windows, sentiment_windows
+from quorum.streams.workers.feeds.windows import Watermark, Windows, bar_windows, sentiment_windows
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 ProcessedRole = Literal["bars", "sentiment"]
@@ -69,7 +69,7 @@ class PartitionState(NamedTuple):
 
     position: int
     """Committed offset; negative if there is none."""
-    mark: Mark
+    mark: Watermark
     low: int
     """Offset of the first record available; `high` is that of the next record to be written."""
     high: int
@@ -104,7 +104,7 @@ class Processor:
         self._truncated: set[Place] = set()
         """Partitions whose beginning is lost: intervals that began before their first record are incomplete."""
         marks, now = [state.mark for state in states.values()], clock()
-        windows.mark = Mark(max(mark.finished_at for mark in marks), max(mark.complete_from for mark in marks))
+        windows.mark = Watermark(max(mark.finished_at for mark in marks), max(mark.complete_from for mark in marks))
         skips_old = start == "latest" and all(state.position < 0 for state in states.values())
         for place, state in states.items():
             position = state.position
@@ -131,7 +131,7 @@ class Processor:
                 extra={"role": self._role, "place": place, "before": iso(before)},
             )
 
-    def to_commit(self) -> tuple[dict[Place, int], Mark]:
+    def to_commit(self) -> tuple[dict[Place, int], Watermark]:
         """Return the offsets at which the next worker has to start reading, and the watermark to store with them."""
         return {
             place: self._windows.first_needed(place, after) for place, after in self.next_offsets.items()
@@ -220,7 +220,7 @@ class WindowHandler(Handler):
         self._group = group
         self._start = start
         self._windows = windows or ROLES[role].make
-        self._publisher = Publisher(kafka)
+        self._publisher = KafkaPublisher(kafka)
         self._processor: Processor | None = None
         """None while this worker stands by."""
         self._has_published = False
@@ -267,7 +267,7 @@ class WindowHandler(Handler):
                     yield event.occurred_at
                     break
 
-    def _rewound(self, states: Mapping[Place, PartitionState], mark: Mark) -> dict[Place, PartitionState]:
+    def _rewound(self, states: Mapping[Place, PartitionState], mark: Watermark) -> dict[Place, PartitionState]:
         """Return the states as if the partitions began shortly before the inputs that a mark needs."""
         since = max(mark.complete_from - MARGIN_NS, self._clock() - MAX_CATCH_UP_NS)
         with Reader(self._kafka) as reader:
@@ -284,7 +284,9 @@ class WindowHandler(Handler):
         bounds = bounds_of(self._kafka, places, reached={place: at.offset for place, at in committed.items()})
         found = {}
         for place, position in committed.items():
-            mark = msgspec.json.decode(position.metadata or "{}", type=Mark) if position.offset >= 0 else Mark()
+            mark = (
+                msgspec.json.decode(position.metadata or "{}", type=Watermark) if position.offset >= 0 else Watermark()
+            )
             found[place] = PartitionState(position.offset, mark, *bounds[place])
         return found
 

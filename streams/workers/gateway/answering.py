@@ -24,7 +24,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallStarted, VerdictGiven, VerdictRequested
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.workers.gateway.answer_cache import Key, Recall, repeated
-from quorum.streams.workers.gateway.budgets import Account, ModelClients, alert_of
+from quorum.streams.workers.gateway.budgets import BudgetAccount, ModelClients, alert_of
 from quorum.streams.workers.gateway.concurrent_calls import Asking, drained, latency_ms
 from quorum.streams.workers.gateway.document_search import Searching
 from quorum.streams.workers.gateway.rate_limits import Circuit, State, terms_of
@@ -59,7 +59,7 @@ class Answering:
         """
         self._store, self._clock, self._on_finished = publish, clock, on_finished
         self._alerts: SimpleQueue[AlertRaised] = SimpleQueue()
-        self.accounts = {book.name: Account(book, self._alerts.put, clock) for book in books if book.asks_outside}
+        self.accounts = {book.name: BudgetAccount(book, self._alerts.put, clock) for book in books if book.asks_outside}
         self.outside = {
             (name, model): voter
             for name, account in self.accounts.items()

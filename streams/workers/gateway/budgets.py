@@ -35,7 +35,7 @@ class CallWriter(Protocol):
         """Write an event. Raises LogError if a call's start cannot be stored: do not make the call."""
 
 
-class Account:
+class BudgetAccount:
     """One book's budget for model calls, with the log that records them. Any thread may use it.
 
     `log` is None, and no call is allowed, unless this gateway is responsible for the book.

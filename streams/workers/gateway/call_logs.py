@@ -27,7 +27,7 @@ from quorum.streams.transports.kafka.reading import offset_at, read_back, read_e
 from quorum.streams.transports.kafka.records import header_of, read_own
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
-from quorum.streams.workers.gateway.budgets import HISTORY_NS, Account, ModelCall
+from quorum.streams.workers.gateway.budgets import HISTORY_NS, BudgetAccount, ModelCall
 from quorum.streams.workers.gateway.concurrent_calls import drained
 
 WRITER = "writer"
@@ -115,7 +115,7 @@ def _release(waiting: Iterable[_PendingWrite | None], failure: str) -> None:
         pending.done.set()
 
 
-class Opened(NamedTuple):
+class OpenedLogs(NamedTuple):
     """The model-call logs that a gateway has just taken over, with the last day's calls and verdicts."""
 
     logs: Mapping[int, CallLog]
@@ -133,7 +133,7 @@ class CallLogs:
     Call it from the gateway's thread. Another thread reads the history of new partitions.
     """
 
-    def __init__(self, kafka: Kafka, accounts: Mapping[str, Account], clock: Callable[[], int]) -> None:
+    def __init__(self, kafka: Kafka, accounts: Mapping[str, BudgetAccount], clock: Callable[[], int]) -> None:
         """`accounts` are those of all books, by name. Each gets its partition's log while this gateway has that."""
         self._kafka, self._books, self._clock = kafka, accounts, clock
         self._writer = secrets.token_hex(8)
@@ -143,7 +143,7 @@ class CallLogs:
         self._opening: dict[int, int] = {}
         self._generation = 0
         self._open_requests: SimpleQueue[tuple[int, list[int]]] = SimpleQueue()
-        self._opened: SimpleQueue[Opened | Exception] = SimpleQueue()
+        self._opened: SimpleQueue[OpenedLogs | Exception] = SimpleQueue()
         if self._books:
             threading.Thread(target=self._open_all, name="accounts", daemon=True).start()
 
@@ -160,12 +160,12 @@ class CallLogs:
         """Partitions not yet taken over. Any thread may read it."""
         return sorted(self._opening)
 
-    def opened(self) -> list[Opened]:
+    def opened(self) -> list[OpenedLogs]:
         """Return the call logs whose takeover has finished since the last call; pass each result to `admit`.
 
         Raises the error if reading or writing a log failed.
         """
-        found: list[Opened] = []
+        found: list[OpenedLogs] = []
         for result in drained(self._opened):
             if isinstance(result, Exception):
                 raise result
@@ -175,7 +175,7 @@ class CallLogs:
                 raise KafkaError(log.failure)
         return found
 
-    def admit(self, opened: Opened) -> None:
+    def admit(self, opened: OpenedLogs) -> None:
         """Allow model calls for the books of newly opened logs. Close the logs of partitions that were lost since."""
         for partition, log in opened.logs.items():
             if self._opening.get(partition) == opened.generation:
@@ -206,10 +206,10 @@ class CallLogs:
         for log in self.close(self._partitions):
             log.join()
         for result in drained(self._opened):
-            for unused in result.logs.values() if isinstance(result, Opened) else ():
+            for unused in result.logs.values() if isinstance(result, OpenedLogs) else ():
                 unused.close()
 
-    def _accounts_in(self, partition: int) -> list[Account]:
+    def _accounts_in(self, partition: int) -> list[BudgetAccount]:
         return [account for name, account in self._books.items() if partition_of(name) == partition]
 
     # Reading history, in a background thread
@@ -222,13 +222,13 @@ class CallLogs:
                 self._opened.put(error)
                 return
 
-    def _open(self, generation: int, partitions: list[int]) -> Opened:
+    def _open(self, generation: int, partitions: list[int]) -> OpenedLogs:
         """Fence the previous writers before reading, so that they cannot add calls that are missed."""
         logs = {partition: CallLog(self._kafka, partition, self._writer) for partition in partitions}
         since_ms = (self._clock() - HISTORY_NS) // NS_PER_MS
         started = [call for partition in partitions for call in self._read_calls(partition, since_ms)]
         names = {account.book.name for partition in partitions for account in self._accounts_in(partition)}
-        return Opened(logs, generation, started, self._read_verdicts(names, since_ms))
+        return OpenedLogs(logs, generation, started, self._read_verdicts(names, since_ms))
 
     def _read_calls(self, partition: int, since_ms: int) -> list[ModelCallStarted]:
         """Count what other processes spent, and return the calls that they started."""

@@ -24,7 +24,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
-from quorum.streams.workers.gateway.rate_limits import Terms
+from quorum.streams.workers.gateway.rate_limits import ModelLimits
 
 MAX_HANGING = 100
 """Maximum number of calls to one model that timed out and still hold a thread. Beyond it, new requests fail."""
@@ -37,7 +37,7 @@ Name = tuple[str, str]
 class _Model:
     """Requests waiting, running and hanging for one model."""
 
-    def __init__(self, voter: Voter, terms: Terms) -> None:
+    def __init__(self, voter: Voter, terms: ModelLimits) -> None:
         self.voter, self.terms = voter, terms
         self.waiting: deque[VerdictRequested] = deque()
         self.running: set[str] = set()
@@ -48,12 +48,12 @@ class Asking:
     """Calls voters concurrently, one thread per call, and gives each request a verdict or a failure by its deadline."""
 
     def __init__(
-        self, voters: Mapping[Name, Voter], clock: Callable[[], int], terms: Mapping[Name, Terms] | None = None
+        self, voters: Mapping[Name, Voter], clock: Callable[[], int], terms: Mapping[Name, ModelLimits] | None = None
     ) -> None:
         """`clock`, in ns, decides deadlines and latencies; `terms` replace the default limits of some models."""
         self._clock = clock
         limits = terms or {}
-        self._models = {name: _Model(voter, limits.get(name, Terms())) for name, voter in voters.items()}
+        self._models = {name: _Model(voter, limits.get(name, ModelLimits())) for name, voter in voters.items()}
         self._open: dict[str, VerdictRequested] = {}
         self._deadlines: list[tuple[int, str]] = []
         self._ready: list[Verdict] = []
@@ -206,7 +206,7 @@ def _is_vote(verdict: Verdict) -> bool | None:
     return not isinstance(verdict, VerdictFailed) if is_answer(verdict) else None
 
 
-def _refusal(terms: Terms, request: VerdictRequested, now: int) -> str:
+def _refusal(terms: ModelLimits, request: VerdictRequested, now: int) -> str:
     """Return why a request cannot be sent before its deadline, or an empty string if it can."""
     for circuit in terms.circuits:
         if circuit.state(now) == "open":

@@ -26,11 +26,11 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.gateway.answering import Answering
 from quorum.streams.workers.gateway.budgets import ModelClients
 from quorum.streams.workers.gateway.call_logs import CallLogs
@@ -75,7 +75,7 @@ class OffsetTracker:
         self._unfinished.pop(partition, None)
 
 
-class Gateway(Part):
+class KafkaGateway(WorkerPart):
     """The gateway role on Kafka: sends requests to their models and publishes the verdicts.
 
     Several gateways share the partitions as a consumer group.
@@ -135,7 +135,7 @@ class Gateway(Part):
 
         In a rehearsal, also raises what `ReplayGateway.answer` raises.
         """
-        self._publisher = Publisher(self._kafka, self._clock)
+        self._publisher = KafkaPublisher(self._kafka, self._clock)
         self._reader = Reader(self._kafka, group=GROUP, member=self._worker, reset="earliest")
         self._reader.subscribe([REQUESTS], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
         try:
@@ -163,7 +163,7 @@ class Gateway(Part):
 
     def _process(self, message: Message) -> None:
         place = cast("int", message.partition()), cast("int", message.offset())
-        record = Record(REQUESTS, *place, message.timestamp()[1], message.value())
+        record = RawRecord(REQUESTS, *place, message.timestamp()[1], message.value())
         try:
             asked = _asked(record)
         except RefusedError as refused:
@@ -248,7 +248,7 @@ class Gateway(Part):
         self._answering.drop(dropped)
 
 
-def _asked(record: Record) -> QuestionAsked | PassagesRequested:
+def _asked(record: RawRecord) -> QuestionAsked | PassagesRequested:
     if record.value is None:
         raise RefusedError("record", "", "is empty")
     event = decode(record.value)

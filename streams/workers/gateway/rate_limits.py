@@ -27,7 +27,7 @@ UNUSABLE_IN_A_ROW, UNUSABLE_OPEN_NS = 20, 60 * NS_PER_MIN
 """Number of consecutive refusals and invalid answers that pause one model, and for how long: each was paid for."""
 
 
-class Rate:
+class CallRate:
     """A limit on calls in any 60 seconds."""
 
     def __init__(self, calls_per_min: int) -> None:
@@ -127,11 +127,11 @@ class AnswerCircuit(Circuit):
             self._open(now, f"{self._consecutive_failures} answers in a row were refusals or invalid")
 
 
-class Terms(NamedTuple):
+class ModelLimits(NamedTuple):
     """Limits on calls to one model."""
 
     max_concurrent: int = CONCURRENT_CALLS
-    rate: Rate | None = None
+    rate: CallRate | None = None
     circuit: Circuit | None = None
     answers: AnswerCircuit | None = None
 
@@ -153,7 +153,7 @@ def endpoint_of(model: ModelSettings) -> str:
     return "/".join(filter(None, (model.kind, host, quote(model.model_id, safe="/:@"))))
 
 
-def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], Terms]:
+def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], ModelLimits]:
     """Return the concurrency limit, rate limit and circuit breakers of each outside model, by (book, model name).
 
     Models with the same endpoint and id share a circuit breaker.
@@ -161,9 +161,9 @@ def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], Terms]:
     outside = {(book.name, name): model for book in books for name, model in book.models.items() if model.is_outside}
     circuits = {endpoint: Circuit(endpoint) for endpoint in map(endpoint_of, outside.values())}
     return {
-        name: Terms(
+        name: ModelLimits(
             model.concurrent_calls,
-            None if model.max_calls_per_min is None else Rate(model.max_calls_per_min),
+            None if model.max_calls_per_min is None else CallRate(model.max_calls_per_min),
             circuits[endpoint_of(model)],
             AnswerCircuit("/".join(name)) if model.costs_money else None,
         )

@@ -19,14 +19,14 @@ from typing import cast
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.archive.lake.kafka_record import all_packed
 from quorum.archive.lake.layout import Fields
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.kafka.cluster import NO_TOPIC, Cluster, no_topic
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP
@@ -34,7 +34,7 @@ from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.records import headers_in
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, is_filler
-from quorum.streams.workers.lake.segments import Done, PartitionArchiver, Position, archive, check_history, locate
+from quorum.streams.workers.lake.segments import ArchiveOffset, Done, PartitionArchiver, archive, check_history, locate
 
 EVERY_S = 60.0
 """Maximum time that a record waits for its segment to fill."""
@@ -52,7 +52,7 @@ COMMIT_S = 10.0
 log = getLogger("quorum.archiver")
 
 
-class Archiver(Part):
+class Archiver(WorkerPart):
     """One member of the archiver's consumer group, run as part of a worker process."""
 
     def __init__(
@@ -212,7 +212,7 @@ class Archiver(Part):
             self._fail(place, error)
             self._consumer.pause([TopicPartition(*place)])
             return
-        if isinstance(done, Position):
+        if isinstance(done, ArchiveOffset):
             archiver.position = done
             self._consumer.seek(TopicPartition(*place, done.first))
             self._consumer.resume([TopicPartition(*place)])
@@ -221,9 +221,9 @@ class Archiver(Part):
         else:
             self._archived(archiver, done)
 
-    def _archived(self, archiver: PartitionArchiver, manifest: Manifest) -> None:
+    def _archived(self, archiver: PartitionArchiver, manifest: SegmentManifest) -> None:
         assert archiver.position is not None  # noqa: S101 - it was archived from there
-        archiver.position = Position(archiver.position.chain, manifest.next)
+        archiver.position = ArchiveOffset(archiver.position.chain, manifest.next)
         archiver.planned = 0
         self._held_bytes -= archiver.drop(manifest.next)
         if archiver.has_failed:
@@ -242,12 +242,12 @@ class Archiver(Part):
         fresh.retry_at = time.monotonic() + self._health.restarting(archiver.name, str(error))
         log.warning("partition not archived", extra={"part": archiver.name, "error": str(error)})
 
-    def _locate(self, topic: str, partition: int, bounds: Mapping[Place, tuple[int, int]]) -> Position:
+    def _locate(self, topic: str, partition: int, bounds: Mapping[Place, tuple[int, int]]) -> ArchiveOffset:
         position = locate(self._store, topic, partition, bounds)
         check_history(self._kafka, position.chain, topic, partition)
         return position
 
-    def _locate_again(self, topic: str, partition: int) -> Position:
+    def _locate_again(self, topic: str, partition: int) -> ArchiveOffset:
         return self._locate(topic, partition, bounds_of(self._kafka, [(topic, partition)]))
 
     def _commit(self) -> None:

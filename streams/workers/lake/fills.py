@@ -28,7 +28,7 @@ from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import await_commits, newest_position, read_back, read_events
 from quorum.streams.transports.kafka.records import JournalRecord, position_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, Position
+from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, SequencerCheckpoint
 from quorum.streams.workers.lake.restore import CREATE_TIME
 from quorum.streams.workers.lake.writer import MIN_GAP, Writer
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, uses_executor
@@ -105,7 +105,7 @@ def _present(kafka: Kafka, n: int, books: Mapping[str, Book]) -> _Ids:
     return {(x.book, x.id) for x in read_events(kafka, FILLS, n, Event) if is_from_executor(x, books.get(x.book))}
 
 
-def _lacks_landmark(position: Position, books: Iterable[str], present: _Ids) -> bool:
+def _lacks_landmark(position: SequencerCheckpoint, books: Iterable[str], present: _Ids) -> bool:
     return any((book, id) not in present for book in books for id in position.landmarks.get(book, ()))
 
 
@@ -117,7 +117,7 @@ def _journaled(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable
             continue
         if (entries := JournalRecord.of(message).entries()) is None:
             raise DivergedError(f"this version cannot read offset {message.offset():,} of {JOURNAL}/{n}")
-        read = (position_of(message) or Position()).fills_read(n)
+        read = (position_of(message) or SequencerCheckpoint()).fills_read(n)
         yield from (_Journaled(each, read) for each in entries if is_from_executor(each, books.get(each.book)))
 
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import pyarrow as pa
 
-from quorum.archive.lake.chain_elements import File, Manifest, digest_of, read_link
+from quorum.archive.lake.chain_elements import File, SegmentManifest, digest_of, read_link
 from quorum.archive.lake.chains import Partition
 from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.archive.lake.layout import read_file, values_of
@@ -35,8 +35,8 @@ from quorum.streams.event_log import BookLog
 from quorum.streams.ops.input_check import as_sent
 from quorum.streams.transports.embedded import parts
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka.wire import BY_BOOK, Place, Position, read_frame
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.kafka.wire import BY_BOOK, Place, SequencerCheckpoint, read_frame
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import ADDRESSED
 
 OnProgress = Callable[[str, int, int], None]
@@ -139,7 +139,7 @@ class ClusterLake(LakeLog):
         self._rows = sum(link.manifest.rows for chain in self._of(*_READ) for link in chain.links)
         self._journaled: dict[str, dict[bytes, Point]] = {topic: {} for topic in _ORIGINS}
         """The commands and fills that a sequencer has read from Kafka, by their `as_sent`."""
-        self._position = Position()
+        self._position = SequencerCheckpoint()
         """How far the inputs were read at the newest of the book's entries that `journal` has returned."""
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
@@ -162,10 +162,10 @@ class ClusterLake(LakeLog):
             else:
                 self.skipped[JOURNAL] += 1
 
-    def inputs(self) -> Iterator[Record]:
+    def inputs(self) -> Iterator[RawRecord]:
         for chain in self._of(*ADDRESSED):
             for record in (each for batch in records_in(self._store, chain) for each in batch):
-                yield Record(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
+                yield RawRecord(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
 
     def inputs_read(self, book: str) -> dict[Place, int]:
         return self._position.by_place()
@@ -206,7 +206,7 @@ class ClusterLake(LakeLog):
                 yield from records
                 self._advance(len(records))
 
-    def _segments(self, chain: Partition, manifests: Sequence[Manifest]) -> Iterator[list[KafkaRecord]]:
+    def _segments(self, chain: Partition, manifests: Sequence[SegmentManifest]) -> Iterator[list[KafkaRecord]]:
         """Yield each segment's records. A journal's have many entries each, so rows limit what is read at once."""
         ends = accumulate(sum(file.rows for file in manifest.files) for manifest in manifests)
         for _, group in groupby(zip(manifests, ends, strict=True), lambda each: each[1] // BATCH_ROWS):
@@ -250,16 +250,16 @@ class EmbeddedLake(LakeLog):
     def journal(self, book: str) -> Iterator[list[Event]]:
         return ([entry] for entry in self.events(JOURNAL, book))
 
-    def inputs(self) -> Iterator[Record]:
+    def inputs(self) -> Iterator[RawRecord]:
         for manifest, topic in product(self._manifests, ADDRESSED):
             yield from map(parts.record_of, self._rows_in(manifest, topic))
 
     def newest_progress(self) -> None:
         """Return None, because a SQLite log never archives the desk's progress reports."""
 
-    def _rows_in(self, manifest: parts.Manifest, topic: str) -> list[parts.Row]:
+    def _rows_in(self, manifest: parts.PartManifest, topic: str) -> list[parts.StoredEvent]:
         """Return a topic's rows in a segment, in order."""
-        rows: list[parts.Row] = []
+        rows: list[parts.StoredEvent] = []
         for file in manifest.files:
             if file.name.startswith(f"{topic}/"):
                 table = read_file(self._store, file.name, self._read(file), ("offset", "written_at", "event"))
@@ -267,15 +267,15 @@ class EmbeddedLake(LakeLog):
                 if has_nulls or table.schema.types != [pa.int64(), pa.int64(), pa.binary()]:
                     self._fail(f"{file.name} was not written by Quorum")
                 columns = zip(*map(values_of, table.columns), strict=True)
-                rows += (parts.Row(offset, topic, at, value) for offset, at, value in columns)
+                rows += (parts.StoredEvent(offset, topic, at, value) for offset, at, value in columns)
         return sorted(rows)
 
-    def _chain(self) -> Iterator[parts.Manifest]:
+    def _chain(self) -> Iterator[parts.PartManifest]:
         first, previous, previous_key = 1, "", ""
         for key in [each.key for each in self._store.list(f"{parts.MANIFESTS}/") if each.key.endswith(".json")]:
             data = self._store.get(key) or b""
             try:
-                manifest = read_link(self._store, key, data, parts.Manifest)
+                manifest = read_link(self._store, key, data, parts.PartManifest)
             except StoreError as error:
                 self._fail(error)
             if key != (expected := f"{parts.MANIFESTS}/{first:020d}.json"):
@@ -287,7 +287,7 @@ class EmbeddedLake(LakeLog):
             first, previous, previous_key = manifest.next, digest_of(data), key
             yield manifest
 
-    def _check_newest(self, manifest: parts.Manifest) -> None:
+    def _check_newest(self, manifest: parts.PartManifest) -> None:
         """No later manifest has its digest, so compare it with its files."""
         found = {x: values_of(read_file(self._store, x.name, self._read(x), ["offset"])[0]) for x in manifest.files}
         last = max((x for positions in found.values() for x in positions if isinstance(x, int)), default=0)
@@ -334,7 +334,7 @@ def open_lake(where: str, book: str, on_progress: OnProgress) -> LakeLog:
 def _embedded_logs(store: Store, depth: int) -> Iterator[tuple[str, Store]]:
     """Yield the book and the place of each embedded log, which archives to LAKE/BOOK/ID."""
     if manifests := [each.key for each in store.level(f"{parts.MANIFESTS}/")[1] if each.key.endswith(".json")]:
-        yield read_link(store, manifests[0], store.get(manifests[0]) or b"", parts.Manifest).book, store
+        yield read_link(store, manifests[0], store.get(manifests[0]) or b"", parts.PartManifest).book, store
     elif depth:
         for folder in store.level("")[0]:
             if folder not in ("raw", JOURNAL, parts.MANIFESTS):

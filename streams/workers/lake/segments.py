@@ -14,9 +14,9 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.archive.lake.layout import Fields, RawColumns
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
 from quorum.streams.transports.kafka.settings import Kafka
@@ -33,15 +33,15 @@ COMPARED_ROWS = 64
 """Maximum number of archived records that are compared with Kafka's before a chain is continued."""
 
 
-class Position(NamedTuple):
+class ArchiveOffset(NamedTuple):
     """Where archiving of a partition continues."""
 
-    chain: Chain
+    chain: ManifestChain
     first: int
     """Offset at which the next segment begins."""
 
 
-Done = Position | Manifest | int
+Done = ArchiveOffset | SegmentManifest | int
 """A job's result: a position, an archived segment, or the end of a segment that a previous archiver planned."""
 
 
@@ -50,7 +50,7 @@ class PartitionArchiver:
 
     def __init__(self, topic: str, partition: int) -> None:
         self.topic, self.partition = topic, partition
-        self.position: Position | None = None
+        self.position: ArchiveOffset | None = None
         """None while it is looked up."""
         self._tables: list[pa.Table] = []
         """Buffered records from the position on, in offset order. The newest are in `_loose`."""
@@ -139,17 +139,19 @@ class PartitionArchiver:
         return pa.concat_tables(self._tables)
 
 
-def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, int], tuple[int, int]]) -> Position:
+def locate(
+    store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, int], tuple[int, int]]
+) -> ArchiveOffset:
     """Return where archiving of a partition continues.
 
     Raises StoreError if Kafka no longer has that offset or ends before it: the next segment would not connect to the
     last one.
     """
-    chain = Chain(store, topic, partition)
+    chain = ManifestChain(store, topic, partition)
     first = chain.next()
     low, high = bounds[topic, partition]
     if first is None:
-        return Position(chain, low)
+        return ArchiveOffset(chain, low)
     place = f"{topic}/{partition}: the lake at {store.where} ends before offset {first:,}, but Kafka"
     if low > first:
         raise StoreError(
@@ -161,10 +163,10 @@ def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, 
             f"{place} ends before {high:,}: the topic was recreated or truncated; run `quorum ops lake restore`, or "
             "start a new lake elsewhere"
         )
-    return Position(chain, first)
+    return ArchiveOffset(chain, first)
 
 
-def check_history(kafka: Kafka, chain: Chain, topic: str, partition: int) -> None:
+def check_history(kafka: Kafka, chain: ManifestChain, topic: str, partition: int) -> None:
     """Raise StoreError unless Kafka has the lake's last records."""
     if not has_records(kafka, topic, partition, last := chain.newest_records(COMPARED_ROWS)):
         raise StoreError(
@@ -173,7 +175,7 @@ def check_history(kafka: Kafka, chain: Chain, topic: str, partition: int) -> Non
         )
 
 
-def archive(position: Position, end: int, records: pa.Table) -> Manifest | int:
+def archive(position: ArchiveOffset, end: int, records: pa.Table) -> SegmentManifest | int:
     """Write the records before the offset `end` to the lake as one segment, and return its manifest.
 
     If a previous archiver has already planned this segment, its end applies instead. If that is after `end`, nothing is

@@ -34,11 +34,11 @@ from quorum.storage.log import SUMS, FileLog
 from quorum.storage.rundir import BOOK, LOG, RunDir
 from quorum.streams.event_log import BookLog
 from quorum.streams.ops.export import Exported, copy_log, export
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.lake.log import LakeLog, open_lake
 
 
-class Session(NamedTuple):
+class ExportedSession(NamedTuple):
     """A live book's session as exported from a lake, with how far its log is complete."""
 
     lake: LakeLog
@@ -91,14 +91,14 @@ class _FolderLog(BookLog):
     def journal(self, book: str) -> Iterator[list[Event]]:
         return ([entry] for entry in self.events(JOURNAL, book))
 
-    def inputs(self) -> Iterator[Record]:
+    def inputs(self) -> Iterator[RawRecord]:
         return self._lake.inputs()
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
         return self._lake.inputs_read(book)
 
 
-def read_session(where: str, book: str, out: Path) -> Session:
+def read_session(where: str, book: str, out: Path) -> ExportedSession:
     """Write `book.json` and `log/` to `out`, as far as a lake has all of a book's log. A terminal shows the progress.
 
     `book` may be empty if the lake has only one. Raises DivergedError if the lake is damaged, LogError if it has no
@@ -117,10 +117,10 @@ def read_session(where: str, book: str, out: Path) -> Session:
                 " try again in a minute, or else see `quorum ops lake status`"
             )
         exported = export(_FolderLog(run, lake), lake.book, out, last=extent.last.seq)
-    return Session(lake, replace(exported, duplicates=whole.duplicates), extent)
+    return ExportedSession(lake, replace(exported, duplicates=whole.duplicates), extent)
 
 
-def measure(session: Session, folder: Path) -> None:
+def measure(session: ExportedSession, folder: Path) -> None:
     """Add the summary, the tables and the report of a finished run to a session's folder, unless it has no price yet.
 
     Its `book.json` gets every instrument that the book has ever had, because their trades count too.

@@ -13,16 +13,16 @@ from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.storage.rundir import BOOK
 
 if TYPE_CHECKING:
-    from quorum.streams.workers.lake.session import Session
+    from quorum.streams.workers.lake.session import ExportedSession
 
 _SIGNS_OF_A_LAKE = "manifests/journal", "raw/journal", "raw/books", *(f"{'*/' * n}manifests/0*.json" for n in range(3))
 
 
-class Opened(NamedTuple):
+class OpenedRun(NamedTuple):
     """A run's folder that is ready to read: the user's own, or a temporary one exported from a lake."""
 
     folder: Path
-    session: Session | None = None
+    session: ExportedSession | None = None
     """None unless the folder was read from a lake."""
 
 
@@ -35,7 +35,7 @@ def is_lake(source: str) -> bool:
 
 
 @contextmanager
-def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterator[Opened]:
+def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterator[OpenedRun]:
     """Open a run's folder or a lake, and yield a run's folder to read. Raises QuorumError.
 
     From a lake, the live session of `book` is exported to a temporary folder; `book` may be empty if there is only one.
@@ -44,7 +44,7 @@ def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterat
     if not is_lake(source):
         if book:
             raise ArchiveError(f"{source}: is not a lake, so there is no book to choose; name a lake, or omit --book")
-        yield Opened(Path(source))
+        yield OpenedRun(Path(source))
         return
     from quorum.streams.workers.lake.session import measure, read_session  # noqa: PLC0415 - a server starts without Arrow
 
@@ -54,7 +54,7 @@ def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterat
         try:
             if measured:
                 measure(session, folder)
-            yield Opened(folder, session)
+            yield OpenedRun(folder, session)
         except QuorumError as error:
             error.args = tuple(x.replace(str(folder), source) if isinstance(x, str) else x for x in error.args)
             raise

@@ -37,14 +37,14 @@ MAX_FILLERS = 50_000
 _FILLER = KafkaRecord(0, 0, 0, FILLER, b"", None)
 
 
-class Run(NamedTuple):
+class OffsetRun(NamedTuple):
     """Records with consecutive offsets, and the number of offsets without a record after them."""
 
     records: Sequence[KafkaRecord]
     missing: int
 
 
-def runs(records: Sequence[KafkaRecord], first: int, end: int) -> Iterator[Run]:
+def runs(records: Sequence[KafkaRecord], first: int, end: int) -> Iterator[OffsetRun]:
     """Split the offsets [first, end) at their gaps. A long gap continues in runs without records."""
     offsets = [first - 1, *(record.offset for record in records), end]
     lo = 0
@@ -52,18 +52,18 @@ def runs(records: Sequence[KafkaRecord], first: int, end: int) -> Iterator[Run]:
         missing = following - offset - 1
         while missing:
             part = missing if missing <= MAX_FILLERS + 1 else MAX_FILLERS  # never leaves a single offset
-            yield Run(records[lo:hi], part)
+            yield OffsetRun(records[lo:hi], part)
             lo, missing = hi, missing - part
     if lo < len(records):
-        yield Run(records[lo:], 0)
+        yield OffsetRun(records[lo:], 0)
 
 
-def transactions(found: Iterator[Run], max_gaps: int) -> Iterator[list[Run]]:
+def transactions(found: Iterator[OffsetRun], max_gaps: int) -> Iterator[list[OffsetRun]]:
     """Group runs of consecutive records, so that one Kafka transaction can fill the offset gaps of each group.
 
     A group has at most `max_gaps` runs. A run that no gap follows starts a new group.
     """
-    group: list[Run] = []
+    group: list[OffsetRun] = []
     missing = 0
     for run in found:
         if group and (len(group) == max_gaps or missing >= MAX_FILLERS or not run.missing):
@@ -147,7 +147,7 @@ class Writer:
                 f"{self.at:,} and cannot be continued there; delete the topic and restore it again"
             )
 
-    def _fill(self, group: Sequence[Run]) -> None:
+    def _fill(self, group: Sequence[OffsetRun]) -> None:
         """Write runs with fillers in their gaps. The marker that aborts the fillers takes the last offset."""
         self._transactional.begin_transaction()
         for run in group:

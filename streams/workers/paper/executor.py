@@ -28,7 +28,7 @@ from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import (
@@ -65,7 +65,7 @@ _TOPICS = (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)
 log = getLogger("quorum.executor")
 
 
-class PaperExecutor(Part):
+class PaperExecutor(WorkerPart):
     """The only writer of paper fills for the books of a partition."""
 
     def __init__(

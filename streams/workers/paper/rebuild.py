@@ -18,7 +18,7 @@ from quorum.ledger.money import subtract
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.state import Lot, Seen, columns_of, empty_state
+from quorum.replay.exchange.state import Seen, SimulatedLot, columns_of, empty_state
 from quorum.schemas.base import derived_event
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested
 
@@ -38,7 +38,7 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     ids differ from all that were used before.
     """
     book, accounts = desk.book, desk.accounts
-    state = empty_state(list(desk.instruments))
+    state = empty_state(list(desk.instrument_ids))
     ended = [id for each in desk.listed for id in (*each.orders.ended, *each.orders.lots)]
     state.net_outflow, state.known = subtract(book.cash, accounts.cash), dict.fromkeys([*ended, *orders_in(desk)])
     state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
@@ -46,7 +46,9 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     for holding, held in zip(desk.listed, state.held, strict=True):
         position, lots = holding.position, holding.orders.lots
         held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{holding.name}/{now}"
-        held.lots = {id: Lot(holding.entry_price(), lot.held) for id, lot in lots.items() if lot.held and held.quantity}
+        held.lots = {
+            id: SimulatedLot(holding.entry_price(), lot.held) for id, lot in lots.items() if lot.held and held.quantity
+        }
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
     canceled = {id: request.instrument for id, request in requests.items() if id not in state.known}
     for holding, held in zip(desk.listed, state.held, strict=True):

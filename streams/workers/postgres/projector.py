@@ -17,7 +17,7 @@ from confluent_kafka import KafkaException, Message, TopicCollection
 from quorum.schemas.base import Event
 from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Part, Turns, restart_on_failure
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, restart_on_failure
 from quorum.streams.transports.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import explain_failure
@@ -36,7 +36,7 @@ CHECK_POLLS = 60
 log = getLogger("quorum.postgres")
 
 
-class Following(Part):
+class Following(WorkerPart):
     """Copies new events from Kafka to PostgreSQL continuously."""
 
     def __init__(self, dsn: str, kafka: Kafka, health: Health, *, allow_gaps: bool) -> None:

@@ -22,7 +22,7 @@ from quorum.streams.workers.sequencer.intake import identity_of
 _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 
-class Entries:
+class JournalNumbering:
     """Assigns sequence numbers and times to new journal records, by tracking the last entry of each book."""
 
     def __init__(self) -> None:

@@ -26,8 +26,8 @@ from quorum.streams.transports.kafka.lag import bounds_of, current_places
 from quorum.streams.transports.kafka.reading import Reader, blocked
 from quorum.streams.transports.kafka.records import is_already_journaled, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.raw_records import Record
-from quorum.streams.workers.sequencer.intake import PUBLIC, Head, head_of
+from quorum.streams.transports.raw_records import RawRecord
+from quorum.streams.workers.sequencer.intake import PUBLIC, RecordHead, head_of
 
 MAX_RECORDS = 5_000
 """Maximum number of records per poll."""
@@ -68,7 +68,7 @@ class _Source(msgspec.Struct):
     """Offset at which it has stopped delivering. No backlog waits for it while `read` is there."""
 
 
-class Inputs:
+class InputPartitions:
     """The partitions of some input topics. Only one thread at a time may read them."""
 
     def __init__(
@@ -90,7 +90,7 @@ class Inputs:
         self._sources: dict[tuple[str, int], _Source] = {}
         self._incomplete: list[_Source] = []
         """Partitions whose backlog has not been read completely."""
-        self._held: list[tuple[int, Record, Head, _Source]] = []
+        self._held: list[tuple[int, RawRecord, RecordHead, _Source]] = []
         """Records that have not been returned, with their times."""
         self._is_full = False
         self._checked_at = self._may_ask_at = time.monotonic()
@@ -133,7 +133,7 @@ class Inputs:
 
     @property
     def grown_topics(self) -> list[str]:
-        """The topics that have got further partitions. Only new `Inputs` read those."""
+        """The topics that have got further partitions. Only new `InputPartitions` read those."""
         return self._reader.grown_topics
 
     def current_ends(self) -> Position:
@@ -156,7 +156,7 @@ class Inputs:
         """Return whether more records are known to be waiting."""
         return bool(self._incomplete or self._held or self._is_full)
 
-    def poll(self, wait_s: float) -> list[tuple[Record, Head]]:
+    def poll(self, wait_s: float) -> list[tuple[RawRecord, RecordHead]]:
         """Return the next records in order. If there are none, wait up to `wait_s` for one."""
         ready = self._ready()
         if not ready:
@@ -175,7 +175,7 @@ class Inputs:
             return len(self._held)
         return bisect_right(self._held, min(source.latest for source in self._incomplete), key=_time)
 
-    def _pop(self, count: int) -> list[tuple[Record, Head]]:
+    def _pop(self, count: int) -> list[tuple[RawRecord, RecordHead]]:
         popped, self._held = self._held[:count], self._held[count:]
         if not self._held:
             for source in self._sources.values():
@@ -259,7 +259,7 @@ class Inputs:
                 limit = written_ms * NS_PER_MS + NS_PER_S
                 source.latest = at if at <= limit else max(source.latest, limit)
             source.held_bytes += size_of(value)
-            hold((source.latest, Record(source.topic, source.at.partition, offset, written_ms, value), head, source))
+            hold((source.latest, RawRecord(source.topic, source.at.partition, offset, written_ms, value), head, source))
 
     def _is_beyond_end(self, source: _Source, offset: int) -> bool:
         """Ask the leader before saying so: the client forgets the end when a partition changes its leader."""

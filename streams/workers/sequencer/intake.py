@@ -43,7 +43,7 @@ from quorum.schemas.topics import (
     TOPICS_OF,
 )
 from quorum.strategies.runtime import require_trusted
-from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.transports.raw_records import RawRecord, refusal
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
@@ -75,7 +75,7 @@ _NO_BOOKS: Sequence[str] = ()
 _PUBLIC_TYPES = {kind.__name__: topic for kind, topic in TOPIC_OF.items() if topic in PUBLIC}
 
 
-class Head(msgspec.Struct, frozen=True, gc=False):
+class RecordHead(msgspec.Struct, frozen=True, gc=False):
     """The identifying fields of a record, decoded without the rest. All are empty if the record cannot be decoded."""
 
     type: str = ""
@@ -97,17 +97,17 @@ class Head(msgspec.Struct, frozen=True, gc=False):
         return topic in MARKET and self.is_public_on(topic)
 
 
-_read_head = msgspec.json.Decoder(Head).decode
+_read_head = msgspec.json.Decoder(RecordHead).decode
 
 
-def head_of(value: bytes | None) -> Head:
+def head_of(value: bytes | None) -> RecordHead:
     """Decode only the identifying fields of a record's value. All are empty if it cannot be decoded."""
     try:
         return _read_head(value or b"")
     except UNREADABLE:
         with suppress(*UNREADABLE, RefusedError):
             return _read_head(plain_json(value or b""))
-        return Head()
+        return RecordHead()
 
 
 def is_in_the_future(topic: str, observed_at: int, now: int) -> bool:
@@ -185,7 +185,7 @@ class Intake:
         if self._since_recalled == REMEMBERED_IDS:
             self._recalled.clear()
 
-    def is_unread(self, topic: str, head: Head) -> bool:
+    def is_unread(self, topic: str, head: RecordHead) -> bool:
         """Return whether a record is market data or a text that no book reads."""
         return not self.readers(topic, head.key) and head.is_public_on(topic)
 
@@ -206,7 +206,7 @@ class Intake:
         """
         return name if self.knows(name) and (topic != PAPER_FILLS or name in self._on_paper) else ""
 
-    def accept(self, record: Record, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
+    def accept(self, record: RawRecord, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
         """Validate an input record. Return its event with the names of the books that get it, or else a dead letter.
 
         There may be no such book. Times are in ns. If this machine's clock may be wrong, `latest` is the latest time
@@ -235,7 +235,7 @@ class Intake:
             event = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
         return event, books
 
-    def _decode(self, record: Record, now: int) -> Event:
+    def _decode(self, record: RawRecord, now: int) -> Event:
         if record.value is None:
             raise RefusedError("record", "", "is empty")
         event = record.event
@@ -293,7 +293,7 @@ class Intake:
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
         return _refused(event, "id", reason)
 
-    def _book_of(self, event: Event, record: Record) -> str:
+    def _book_of(self, event: Event, record: RawRecord) -> str:
         """Return the book that an event names. The instrument is not checked, so that no fill is refused for it."""
         kind, name = type(event).__name__, event.book or event.key
         if name in self._retired:

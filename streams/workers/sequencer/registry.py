@@ -19,7 +19,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 
 POLL_S = 0.5
 LOST_SETTINGS = (
@@ -29,7 +29,7 @@ LOST_SETTINGS = (
 log = getLogger("quorum.registry")
 
 
-class Registry(Part):
+class Registry(WorkerPart):
     """The running books. One thread reads the topic; any thread may query the result."""
 
     def __init__(self, event_log: EventLog, books: Iterable[Book] = ()) -> None:
@@ -127,14 +127,14 @@ def loaded_registry(event_log: EventLog) -> Registry:
     return registry
 
 
-class FollowingPart(Part):
+class FollowingPart(WorkerPart):
     """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change.
 
     While there is no such book, nothing runs.
     """
 
     def __init__(
-        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], Part]
+        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], WorkerPart]
     ) -> None:
         self._registry, self._needs, self._make = registry, needs, make
 

@@ -31,24 +31,24 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.supervisor.monitoring.metrics import SequencerMeter
-from quorum.streams.supervisor.restart_loop import Part, Turns
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.kafka.admin import deployment
 from quorum.streams.transports.kafka.lag import bounds_of, current_places
 from quorum.streams.transports.kafka.reading import newest_progress
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import Place
-from quorum.streams.transports.raw_records import Record, own_record
+from quorum.streams.transports.raw_records import RawRecord, own_record
 from quorum.streams.workers.sequencer.clock import JournalClock
 from quorum.streams.workers.sequencer.command_watch import CommandWatch
 from quorum.streams.workers.sequencer.deletions import HALTING, deletion_alert, deletion_halt, may_affect
 from quorum.streams.workers.sequencer.entries import crash_alert
-from quorum.streams.workers.sequencer.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
+from quorum.streams.workers.sequencer.intake import PUBLIC, Intake, RecordHead, alert_about, head_of, is_in_the_future
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, loss_alert
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 from quorum.streams.workers.sequencer.sharing import Readers, Subscription
 from quorum.streams.workers.sequencer.writer import Journal
 from quorum.streams.workers.strategy.attached import AttachedStrategies
-from quorum.streams.workers.strategy.worker import Batch
+from quorum.streams.workers.strategy.worker import JournalBatch
 
 TRANSACTION_S = 0.005
 """Minimum time, in seconds, that each transaction reserves on the schedule that a worker's sequencers share."""
@@ -131,7 +131,7 @@ def _halt_after(command: Event, book: str, partition: int) -> DifferenceFound:
     return derived_event(DifferenceFound, command.id, "sequencer", 0, book=book, at=command.observed_at, **fields)
 
 
-class Sequencer(Part):
+class Sequencer(WorkerPart):
     """The only writer of a journal partition."""
 
     def __init__(
@@ -234,7 +234,7 @@ class Sequencer(Part):
                 if self._commands.wait_for_command(self._partition, offsets) or self._is_needed():
                     return
 
-    def _is_for_partition(self, command: Head) -> bool:
+    def _is_for_partition(self, command: RecordHead) -> bool:
         """Return whether a command is for this partition. The name is empty in a command that cannot be decoded."""
         return partition_of(command.name) == self._partition
 
@@ -396,7 +396,7 @@ class Sequencer(Part):
         self._current_at = now
         return not inputs.is_behind
 
-    def _is_relevant(self, topic: str, head: Head) -> bool:
+    def _is_relevant(self, topic: str, head: RecordHead) -> bool:
         """Return whether a record concerns a book of this partition, or this sequencer has to refuse it."""
         if topic in PUBLIC:
             if not self._intake.is_unread(topic, head):
@@ -408,7 +408,7 @@ class Sequencer(Part):
             return self._is_for_partition(head)
         return self._refuses_for_all or self._intake.knows(head.name)
 
-    def _process(self, record: Record, now: int, latest: int, entries: list[Event]) -> None:
+    def _process(self, record: RawRecord, now: int, latest: int, entries: list[Event]) -> None:
         """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
         accepted = self._intake.accept(record, now, latest)
         if isinstance(accepted, RecordRefused):
@@ -436,7 +436,7 @@ class Sequencer(Part):
             if record.topic == CONTROL and record.partition:
                 entries.append(self._journal.entry(_halt_after(event, books[0], record.partition), books[0]))
 
-    def _note_landmark(self, record: Record, event: Event, book: str) -> None:
+    def _note_landmark(self, record: RawRecord, event: Event, book: str) -> None:
         """Note the newest record of an executor's history. Executors read only their book's partition."""
         is_own_partition = record.topic == FILLS and record.partition == self._partition
         if is_own_partition and is_from_executor(event, self._books.get(event.book)):
@@ -447,7 +447,7 @@ class Sequencer(Part):
         self._journal.write(entries, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
         if entries and self._strategies:
-            self._strategies.take(Batch(entries, self._journal.end))
+            self._strategies.take(JournalBatch(entries, self._journal.end))
         self.entries += len(entries)
         self.refused += len(self._letters)
         self._meter.wrote(self._journal.seqs, self._letters)

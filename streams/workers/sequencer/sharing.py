@@ -23,9 +23,9 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import Place
-from quorum.streams.transports.raw_records import Record
-from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, Inputs, Position, size_of
-from quorum.streams.workers.sequencer.intake import Head
+from quorum.streams.transports.raw_records import RawRecord
+from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, InputPartitions, Position, size_of
+from quorum.streams.workers.sequencer.intake import RecordHead
 
 MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""
@@ -41,7 +41,7 @@ log = getLogger("quorum.inputs")
 class _Batch:
     """The records of one read, in order, and the positions before and after them."""
 
-    def __init__(self, records: list[tuple[Record, Head]], start: Position, inputs: Inputs) -> None:
+    def __init__(self, records: list[tuple[RawRecord, RecordHead]], start: Position, inputs: InputPartitions) -> None:
         self._records, self.size = records, BATCH_BYTES
         self.start, self.end, self.checkpoint = start, inputs.position, inputs.checkpoint
         self._prices: dict[str, list[int]] = {}
@@ -53,7 +53,9 @@ class _Batch:
             else:
                 self._others.append(index)
 
-    def about(self, instruments: AbstractSet[str] | None, is_relevant: Callable[[str, Head], bool]) -> list[Record]:
+    def about(
+        self, instruments: AbstractSet[str] | None, is_relevant: Callable[[str, RecordHead], bool]
+    ) -> list[RawRecord]:
         """Return the prices of these instruments, and the other records that are relevant. With None, all are asked."""
         records = self._records
         if instruments is None:
@@ -66,7 +68,7 @@ class _Batch:
 class _Reader:
     """A consumer of the inputs, and its newest batches. The lock of `Readers` guards all but `inputs`."""
 
-    def __init__(self, inputs: Inputs) -> None:
+    def __init__(self, inputs: InputPartitions) -> None:
         self.inputs = inputs
         self.batches = deque[_Batch]()
         self.start = self.end = inputs.position
@@ -122,7 +124,7 @@ class Subscription:
         readers: Readers,
         topics: Sequence[Topic],
         offsets: dict[str, dict[str, int]],
-        is_relevant: Callable[[str, Head], bool],
+        is_relevant: Callable[[str, RecordHead], bool],
         clock: Callable[[], int],
         passed: dict[str, dict[str, int]],
     ) -> None:
@@ -145,7 +147,7 @@ class Subscription:
 
         Raises KafkaError if the cluster does not answer.
         """
-        reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start, self._clock))
+        reader = _Reader(InputPartitions(self._kafka, self._topics, self._offsets, start, self._clock))
         self.close()
         reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
         self._find_deleted(reader.start)
@@ -179,7 +181,7 @@ class Subscription:
             self._readers.open.remove(reader)
         return not reader.taken
 
-    def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[Record]:
+    def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[RawRecord]:
         """Return the next input records in order. Gather them for `gather_s`; if none came, wait up to `wait_s`.
 
         Market data is filtered by `instruments`, and other records by the subscription's `is_relevant` function. If
@@ -269,13 +271,13 @@ class Subscription:
                 reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.ends)
             done.set()
 
-    def _take(self, instruments: AbstractSet[str] | None) -> list[Record]:
+    def _take(self, instruments: AbstractSet[str] | None) -> list[RawRecord]:
         reader, offsets, is_relevant = self._reader, self._offsets, self._is_relevant
         with self._readers.lock:
             first = reader.taken[self] - reader.dropped
             batches = list(islice(reader.batches, first, None)) if first >= 0 else []
             self.is_behind = first < 0 or reader.is_behind or _is_stalled(reader)
-        records: list[Record] = []
+        records: list[RawRecord] = []
         taken = 0
         for batch in batches:
             if len(records) >= MAX_RECORDS:

@@ -24,7 +24,7 @@ from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.transports.kafka.lag import bounds_of, current_places
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     Reader,
     await_commits,
@@ -36,8 +36,8 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import JournalRecord, position_of, read_own
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
-from quorum.streams.workers.sequencer.entries import Entries
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
+from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.workers.sequencer.landmarks import Landmarks, advanced, pinned
 
@@ -61,7 +61,7 @@ def transactional_id(partition: int, number: int) -> str:
     return f"sequencer-{partition}-{number}"
 
 
-class Journal(Entries):
+class Journal(JournalNumbering):
     """The only writer of a journal partition."""
 
     def __init__(self, kafka: Kafka, partition: int) -> None:
@@ -84,9 +84,9 @@ class Journal(Entries):
         """Offset after the record that `open` took for the newest, until a write has confirmed that."""
 
     @cached_property
-    def _publisher(self) -> Publisher:
+    def _publisher(self) -> KafkaPublisher:
         """The publisher of dead letters and alerts, which most partitions never need."""
-        return Publisher(self._kafka)
+        return KafkaPublisher(self._kafka)
 
     def open(self) -> list[str]:
         """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
@@ -110,7 +110,7 @@ class Journal(Entries):
         """
         self._resume(newest_position(self._kafka, self._partition))
 
-    def _resume(self, newest: Position) -> None:
+    def _resume(self, newest: SequencerCheckpoint) -> None:
         self.seqs, self.offsets, self.passed = dict(newest.seqs), newest.offsets, newest.passed
         self.has_shut_down = newest.has_shut_down
         self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
@@ -196,9 +196,9 @@ class Journal(Entries):
         losses, self._losses = self._losses, []
         return losses
 
-    def _position(self) -> Position:
+    def _position(self) -> SequencerCheckpoint:
         running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
-        return Position(self.seqs, self.offsets, running, self.passed, self.has_shut_down)
+        return SequencerCheckpoint(self.seqs, self.offsets, running, self.passed, self.has_shut_down)
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""

@@ -14,13 +14,13 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import newest_record, read_back
 from quorum.streams.transports.kafka.records import JournalRecord, entries_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED
 from quorum.streams.workers.desk.snapshots import Snapshots, restore
-from quorum.streams.workers.strategy.worker import Batch, HostedBook, Strategies
+from quorum.streams.workers.strategy.worker import HostedBook, JournalBatch, Strategies
 
 
 class PartitionLog:
@@ -33,16 +33,16 @@ class PartitionLog:
         self._snapshots = Snapshots(kafka)
 
     @cached_property
-    def _publisher(self) -> Publisher:
+    def _publisher(self) -> KafkaPublisher:
         """The publisher of `targets`, which connects only when a strategy has something to say."""
-        return Publisher(self._kafka, self._clock)
+        return KafkaPublisher(self._kafka, self._clock)
 
     def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
         return restore(self._kafka, self._partition, books, topic=STRATEGY_STATES)
 
-    def read(self, start: int) -> Iterator[Batch]:
+    def read(self, start: int) -> Iterator[JournalBatch]:
         for message in read_back(self._kafka, JOURNAL, self._partition, start):
-            yield Batch(entries_of(message), (message.offset() or 0) + 1)
+            yield JournalBatch(entries_of(message), (message.offset() or 0) + 1)
 
     def publish(self, answers: Sequence[Event]) -> None:
         for answer in answers:
@@ -91,7 +91,7 @@ class StrategyAgent:
             strategies.start(position.seqs)
         first = self._taken_over_at[partition]
         needed = (each for each in records if each.offset >= first)
-        strategies.process(Batch(each.entries() or (), each.offset + 1) for each in needed)
+        strategies.process(JournalBatch(each.entries() or (), each.offset + 1) for each in needed)
         self._is_idle = True
         return first
 

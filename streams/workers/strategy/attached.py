@@ -15,14 +15,14 @@ from contextlib import closing
 from typing import TypeVar
 
 from quorum.schemas.base import Event
-from quorum.streams.supervisor.restart_loop import Part, Turns, until_stopped
-from quorum.streams.workers.strategy.worker import MAX_WAITING, Batch, Strategies, StrategyLog
+from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.workers.strategy.worker import MAX_WAITING, JournalBatch, Strategies, StrategyLog
 
 WAIT_S = 0.5
 T = TypeVar("T")
 
 
-class AttachedStrategies(Part):
+class AttachedStrategies(WorkerPart):
     """The strategies of a journal whose writer runs in this process. A failure restarts this part, never the writer."""
 
     def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
@@ -32,7 +32,7 @@ class AttachedStrategies(Part):
         self._strategies: Strategies | None = None
         self._working = threading.Semaphore()
         """Held by the thread that uses the strategies."""
-        self._waiting = deque[Batch](maxlen=MAX_WAITING)
+        self._waiting = deque[JournalBatch](maxlen=MAX_WAITING)
         self._wake = threading.Event()
         self._failure: Exception | None = None
         self._is_outdated = False
@@ -46,7 +46,7 @@ class AttachedStrategies(Part):
         """
         return self._call(lambda strategies: strategies.ask(entries)) or []
 
-    def take(self, batch: Batch) -> None:
+    def take(self, batch: JournalBatch) -> None:
         """Hand over committed entries."""
         if not self._call(lambda strategies: strategies.take(batch)):
             self._waiting.append(batch)

@@ -23,7 +23,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, decode_own, encode
 from quorum.schemas.errors import QuorumError, RefusedError
-from quorum.strategies.host.follower import Answer, Follower
+from quorum.strategies.host.follower import Answer, StrategyFollower
 from quorum.strategies.isolation import MAX_REPLY_BYTES, environment_for_own_code
 from quorum.streams.supervisor.shutdown import SIGNALS
 
@@ -52,7 +52,7 @@ class _Reply(msgspec.Struct):
 
 
 class FollowerProcess:
-    """Runs a book's strategy (a `Follower`) in a child process, and forwards calls to it.
+    """Runs a book's strategy (a `StrategyFollower`) in a child process, and forwards calls to it.
 
     A call raises ProcessLostError if the process fails. After that, only `close` may be called.
     """
@@ -160,7 +160,7 @@ def main(descriptor: int) -> NoReturn:
         pipe.send_bytes(msgspec.msgpack.encode(code))
         return banned.get(code, "")
 
-    follower = Follower(sys.argv[1], objection=objection)
+    follower = StrategyFollower(sys.argv[1], objection=objection)
     while True:
         found: list[bytes] = []
         match pipe.recv():

@@ -25,7 +25,7 @@ from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.schemas.events.targets import HOST_PREFIX, StrategyWarned
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.isolation import has_own_code
 from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.workers.strategy.process import FollowerProcess, ProcessLostError
@@ -42,7 +42,7 @@ ASK_S = 0.05
 log = getLogger("quorum.strategy")
 
 
-class Batch(NamedTuple):
+class JournalBatch(NamedTuple):
     """Journal records, and the position in the log from which to read on."""
 
     entries: Sequence[Event]
@@ -55,7 +55,7 @@ class StrategyLog(Protocol):
     def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
         """Offer each book its saved states, newest first. Return the positions from which to read on."""
 
-    def read(self, start: int) -> Iterable[Batch]:
+    def read(self, start: int) -> Iterable[JournalBatch]:
         """Yield the journal from a position to its present end."""
 
     def publish(self, answers: Sequence[Event]) -> None:
@@ -74,7 +74,7 @@ class StrategyLog(Protocol):
 class HostedBook:
     """One book's running strategy, and the position in the log up to which it has read."""
 
-    def __init__(self, name: str, follower: Follower | FollowerProcess) -> None:
+    def __init__(self, name: str, follower: StrategyFollower | FollowerProcess) -> None:
         self.name, self.follower = name, follower
         self.position = self.now = self.save_at = 0
         self.seq = 0
@@ -112,7 +112,7 @@ class HostedBook:
         self._early += answers
         return answers
 
-    def feed(self, batch: Batch) -> bool:
+    def feed(self, batch: JournalBatch) -> bool:
         """Pass committed entries to the strategy. Return False, and pass none, if earlier entries are missing."""
         if not self.is_continued_by(batch.entries):
             return False
@@ -142,7 +142,7 @@ class HostedBook:
             answers += self.follower.answers(now)
         return answers
 
-    def is_retried_by(self, batches: Iterable[Batch]) -> bool:
+    def is_retried_by(self, batches: Iterable[JournalBatch]) -> bool:
         """Return whether these entries call for another attempt to load code that could not be loaded.
 
         That is the case if an operator resumes the book without changing its settings, as after trusting its file.
@@ -167,7 +167,10 @@ class Followers:
     """Feeds new journal records to the strategies of some books, and publishes their answers."""
 
     def __init__(
-        self, strategy_log: StrategyLog, clock: Callable[[], int], start: Callable[[str], Follower | FollowerProcess]
+        self,
+        strategy_log: StrategyLog,
+        clock: Callable[[], int],
+        start: Callable[[str], StrategyFollower | FollowerProcess],
     ) -> None:
         """`start` returns a new follower for a book."""
         self._log, self._clock, self._start = strategy_log, clock, start
@@ -188,14 +191,14 @@ class Followers:
         answers = book.ask(entries, self._answer_time())
         return [] if name in self.dropped else answers  # new settings may have moved it to a process
 
-    def needs_log(self, name: str, batch: Batch) -> bool:
+    def needs_log(self, name: str, batch: JournalBatch) -> bool:
         """Return whether `process` would have to read from the log for this batch."""
         book = self.books.get(name)
         if book is None:
             return name not in self.dropped
         return not book.is_continued_by(batch.entries) or batch.entries[-1].observed_at < self._clock() - BEHIND_NS
 
-    def process(self, batches: Iterable[tuple[str, Batch]], starting: Iterable[str] = ()) -> None:
+    def process(self, batches: Iterable[tuple[str, JournalBatch]], starting: Iterable[str] = ()) -> None:
         """Pass each (book name, batch) to that book's strategy, and publish the answers.
 
         Books in `starting` are restored and brought up to date even if they have no batch.
@@ -254,7 +257,7 @@ class Followers:
         self._log.close()
 
 
-class Question:
+class StrategyRequest:
     """Uncommitted entries on their way to a strategy's process, and its answers once it is `done`."""
 
     def __init__(self, entries: Sequence[Event]) -> None:
@@ -274,8 +277,8 @@ class IsolatedBook:
         self._name = f"strategy of {book}"
         self.thread = threading.Thread(target=self._run, name=self._name, daemon=True)
         self._book, self._connect, self._clock = book, connect, clock
-        self._waiting = deque[Batch](maxlen=MAX_WAITING)
-        self._question: Question | None = None
+        self._waiting = deque[JournalBatch](maxlen=MAX_WAITING)
+        self._question: StrategyRequest | None = None
         """The one that the process has yet to answer."""
         self._is_up_to_date = False
         self._wake, self._stopping = threading.Event(), threading.Event()
@@ -285,16 +288,16 @@ class IsolatedBook:
         """About lost processes. The next one publishes them."""
         self._process: FollowerProcess | None = None
 
-    def add(self, batch: Batch) -> None:
+    def add(self, batch: JournalBatch) -> None:
         """Hand over entries without waiting."""
         self._waiting.append(batch)
         self._wake.set()
 
-    def ask(self, entries: Sequence[Event]) -> Question | None:
+    def ask(self, entries: Sequence[Event]) -> StrategyRequest | None:
         """Hand over uncommitted entries without waiting. Return None if the process is starting, or behind."""
         if self._question or not self._is_up_to_date:
             return None
-        question = Question(entries)
+        question = StrategyRequest(entries)
         self._question = question
         self._wake.set()
         return question
@@ -374,7 +377,7 @@ class Strategies:
     def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
         """`connect` opens the log for one thread, and `clock` returns the time in ns."""
         self._connect, self._clock = connect, clock
-        self._followers = Followers(connect(), clock, lambda name: Follower(name, objection=self._isolate))
+        self._followers = Followers(connect(), clock, lambda name: StrategyFollower(name, objection=self._isolate))
         self._isolated: dict[str, IsolatedBook] = {}
 
     def start(self, names: Iterable[str]) -> None:
@@ -389,7 +392,7 @@ class Strategies:
 
         If the commit fails, call only `save` and `close`.
         """
-        own = list(by_book([Batch(entries, 0)]))
+        own = list(by_book([JournalBatch(entries, 0)]))
         questions = [self._isolated[name].ask(batch.entries) for name, batch in own if name in self._isolated]
         answers = [answer for name, batch in own for answer in self._followers.ask(name, batch.entries)]
         until_s = time.monotonic() + ASK_S
@@ -398,14 +401,14 @@ class Strategies:
                 answers += question.answers
         return answers
 
-    def take(self, batch: Batch) -> bool:
+    def take(self, batch: JournalBatch) -> bool:
         """Process committed entries, unless that takes reading from the log. Return whether they were processed."""
         if any(self._followers.needs_log(name, own) for name, own in by_book([batch])):
             return False
         self.process([batch])
         return True
 
-    def process(self, batches: Iterable[Batch]) -> None:
+    def process(self, batches: Iterable[JournalBatch]) -> None:
         """Take the journal's newest entries. Raises what the log raises; the state is then unusable."""
         own = list(by_book(batches))
         self._followers.process(own)
@@ -437,10 +440,10 @@ class Strategies:
             isolated.kill()
 
 
-def by_book(batches: Iterable[Batch]) -> Iterable[tuple[str, Batch]]:
+def by_book(batches: Iterable[JournalBatch]) -> Iterable[tuple[str, JournalBatch]]:
     """Split each batch by book."""
     for entries, end in batches:
         own: dict[str, list[Event]] = {}
         for entry in entries:
             own.setdefault(entry.book, []).append(entry)
-        yield from ((name, Batch(each, end)) for name, each in own.items())
+        yield from ((name, JournalBatch(each, end)) for name, each in own.items())

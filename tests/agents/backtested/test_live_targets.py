@@ -39,9 +39,9 @@ class Traded(LiveBook):
                     emitted.extend(self.send(canceled(self._requested[each.order])))
 
     def held(self, key: str = BTC) -> tuple[int, Sequence[object]]:
-        holding = self.desk.holdings[key]
-        stops = [x.level.price for x in holding.orders.protective.values() if x.level and x.terms.role == "stop"]
-        return round(holding.position.quantity), stops
+        instrument = self.desk.instruments[key]
+        stops = [x.level.price for x in instrument.orders.protective.values() if x.level and x.terms.role == "stop"]
+        return round(instrument.position.quantity), stops
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_a_file_that_does_not_load_keeps_the_rules_state_for_the_corrected_one()
         live.trade(
             make_input(BookChangeRequested, minute, live.name, operator="ann", settings=settings_of(rule_book(code)))
         )
-    assert "rule" in live.desk.breakers.constraints
+    assert "rule" in live.desk.breakers.restrictions
     live.trade(make_input(BookResumed, 4, live.name, operator="ann"), bar(5, 101.0))
     assert live.held() == (100, [90])
 
@@ -79,9 +79,9 @@ def test_a_failure_on_one_instrument_loses_no_exit_of_another() -> None:
     code = rule_file("return 1 / 0 if bar.close == 7 else {100: LONG, 99: FLAT}.get(bar.close)")
     live = Traded(rule_book(code, instruments=[BTC, ETH]))
     live.send(bar(1, 8.0), bar(1, 100.0, key=ETH), bar(2, 7.0), bar(2, 99.0, key=ETH))
-    assert live.desk.holdings[ETH].goal.side == 1
+    assert live.desk.instruments[ETH].goal.side == 1
     live.send(make_input(BookResumed, 3, live.name, operator="ann"))
-    assert live.desk.holdings[ETH].goal.side == 0
+    assert live.desk.instruments[ETH].goal.side == 0
 
 
 @pytest.mark.parametrize(("stop", "in_force"), [(0, 95), (80, 95), (98, 98)])

@@ -13,7 +13,7 @@ import pytest
 from quorum import FLAT, LONG, Bar, Want, rule
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode_lines
-from quorum.strategies.host.errors import AnswerError
+from quorum.strategies.host.errors import StrategyAnswerError
 from quorum.strategies.host.history import history
 from quorum.strategies.host.loading import load_file, rule_in
 from tests.support.agents.backtested.runs import at, daily_book, days, replayed, scripted, weighted
@@ -71,13 +71,13 @@ def test_history_ends_with_the_moment_for_all_instruments_and_never_changes() ->
 
 @pytest.mark.parametrize("answer", ["long", 2, float("nan"), Want(1, limit=-5), [Want(1), Want(0.5)]])
 def test_an_answer_that_is_no_target_ends_the_replay(answer: object) -> None:
-    with pytest.raises(AnswerError):
+    with pytest.raises(StrategyAnswerError):
         replayed(daily_book(), scripted(answer), days(100))
 
 
 @pytest.mark.parametrize("answer", [{"B": 0.5}, {"A": 1.5}, {"A": float("nan")}, {"A": Want(0.5, limit=90)}, 0.5])
 def test_an_answer_that_is_no_portfolio_ends_the_replay(answer: object) -> None:
-    with pytest.raises(AnswerError):
+    with pytest.raises(StrategyAnswerError):
         replayed(daily_book(), weighted(answer), days(100))
 
 

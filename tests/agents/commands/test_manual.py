@@ -14,7 +14,7 @@ from quorum.schemas.events.control import BookResumed, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.agents.answers import canceled, expired, filled
 from tests.support.agents.builders import (
@@ -152,9 +152,9 @@ def test_the_strategy_goes_on_while_a_request_waits(target: str) -> None:
 def test_a_declined_request_leaves_no_trace_in_a_book_with_its_own_rule() -> None:
     scene = Scene(rule_book(rule_file("return LONG"), risk={"manual_trades": True}))
     fill_all(scene, scene.market(RISING))
-    before = msgpack.decode(scene.snapshot())[BTC] | {"wake_at": 0}
+    before = msgpack.decode(scene.snapshot())[BTC] | {"timer_at": 0}
     assert kinds(scene.send(decline(4, waiting(scene, "flat").id))) == ["TradeRejected"]
-    assert msgpack.decode(scene.snapshot())[BTC] | {"wake_at": 0} == before
+    assert msgpack.decode(scene.snapshot())[BTC] | {"timer_at": 0} == before
 
 
 @pytest.mark.parametrize(
@@ -239,7 +239,7 @@ def test_the_operator_reads_what_risk_decided() -> None:
         (request(1, "long"), "buy 50 to open, cut by max_position_pct (request "),  # also rejects the waiting one
     ):
         own = [each for each in scene.send(command) if getattr(each, "request", "") == command.id]
-        assert expected in Outcome(seq=1, taken_seq=1).with_decisions(command, own).sentence(command, 0)
+        assert expected in CommandOutcome(seq=1, taken_seq=1).with_decisions(command, own).sentence(command, 0)
 
 
 @pytest.mark.parametrize("wants", ["LONG", "[Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])

@@ -25,7 +25,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, SeriesPublished
 from quorum.schemas.events.parts import CandlesPart, ValuePart
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, QuestionAsked
-from quorum.storage.warm_up_events import History, bar_tables
+from quorum.storage.warm_up_events import WarmUpBuilder, bar_tables
 from tests.support.agents.answers import filled, verdict
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
 from tests.support.agents.scene import Scene, all_of, only
@@ -103,7 +103,7 @@ def test_bulk_equals_single_across_a_restart() -> None:
 def test_history_gives_the_candles_that_running_would_have(early: int) -> None:
     book, bars = prompted(), market(135)
     frames = [Frame.of_events(bars[:260], (BTC, ETH))]
-    given = History(book).events(bar_tables(frames, book, 60), lambda: frames, at(130 + early / 3), "ann")
+    given = WarmUpBuilder(book).events(bar_tables(frames, book, 60), lambda: frames, at(130 + early / 3), "ann")
     live = bars[258:]  # the feed repeats a bar, and may be ahead of the history
     warmed, ran = ask(after(book, *live[:early], *given, *live[early:]), 135), ask(after(book, *bars), 135)
     assert (parts(CandlesPart, warmed), parts(ValuePart, warmed)) == (parts(CandlesPart, ran), parts(ValuePart, ran))

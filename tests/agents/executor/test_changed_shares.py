@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
-from quorum.agents.executor.state import Inventory
+from quorum.agents.executor.state import VenueInventory
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
@@ -19,7 +19,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 from quorum.streams.workers.executor.live_executor import _problem_of
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.world import Clock, World, market_of
 from tests.support.tiers import all_pairs
 
@@ -34,7 +34,7 @@ class Stock(World):
     def __init__(self, broker: str = "alpaca", shares: int = 10, owners: int = 0) -> None:
         clock = Clock()
         markets = [market_of("margin", base, lot_size=D(1), **BROKERS[broker]) for base in ("AAA", "BBB")]
-        engine = Engine(markets, {"USDT": D(100_000)}, clock)
+        engine = MatchingEngine(markets, {"USDT": D(100_000)}, clock)
         for key in engine.markets:
             engine.set_price(key, D(100))
         venue = DirectVenue(engine)
@@ -85,7 +85,7 @@ class Stock(World):
         assert self.driver
         return _problem_of(self.driver)
 
-    def kill(self) -> Inventory:
+    def kill(self) -> VenueInventory:
         assert self.driver
         self.driver.submit(Kill(at := self.engine.clock()))
         self.tell(KillSwitchPulled, "book", operator="ann")
@@ -197,7 +197,7 @@ def test_a_stop_that_sold_new_shares_during_a_downtime_is_booked_after_the_split
     case.book_late(ratio)
     assert (case.position(), case.at_venue(), case.written(DifferenceFound)) == (0, (0, []), [])
     assert sum(each.quantity * each.price for each in case.written(OrderFilled)[1:]) == 10 * D(ratio) * price
-    assert not case.desk.breakers.constraints
+    assert not case.desk.breakers.restrictions
 
 
 def test_a_stop_that_a_crash_has_filled_during_a_downtime_waits_only_a_minute_for_a_split() -> None:

@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.streams.workers.executor.driver import compare
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.builders import BTC, ETH
 from tests.support.agents.executor.case import Case, D, every_kind
 from tests.support.agents.executor.world import ACCOUNT, Clock, World, market_of
@@ -366,7 +366,7 @@ def test_a_stop_waits_a_while_for_the_cancel_of_an_entry_in_its_way(cancel_s: in
 @pytest.mark.parametrize(("risk", "is_whole"), [({}, True), ({"max_order_delay_s": 10}, False)])
 def test_the_default_delay_lets_a_basket_through_a_slow_venue(risk: dict[str, int], is_whole: bool) -> None:
     clock, markets = Clock(), [market_of("spot", f"C{n}") for n in range(16)]
-    engine = Engine(markets, {"USDT": D(10_000)}, clock)
+    engine = MatchingEngine(markets, {"USDT": D(10_000)}, clock)
     for market in markets:
         engine.set_price(market.instrument, D(100))
     venue, accounts = DirectVenue(engine), {"x": msgspec.to_builtins(replace(ACCOUNT, exchange="binance"))}

@@ -94,7 +94,7 @@ def test_a_limit_exit_rests_at_the_venue_if_there_is_no_stop(rig: Rig, world: Wo
     buy(world)
     stop = next(each for each in world.written(OrderRequested) if each.role == "stop")
     world.desk.listed[0].goal.new_levels = Levels(stop=0.0)
-    world.desk.touch_all()
+    world.desk.mark_all_dirty()
     world.journal()
     assert [(each.order, each.reason) for each in world.written(CancelRequested)] == [(stop.id, REMOVED)]
     world.run(3)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.executor.messages import Halt, Kill, Pause
+from quorum.agents.executor.messages import BookPause, Halt, Kill
 from quorum.market.calendar import calendars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import NO_ROOM, OPPOSED, REMOVED, PositionAdjusted
@@ -170,7 +170,7 @@ def test_sessions_with_ladders_keep_every_invariant() -> None:
     assert all(counts[name] for name in ("stop entries", "limit_exit", "rule_stop", "rule_take_profit", "adds"))
 
 
-@pytest.mark.parametrize("halt", [Pause, Kill])
+@pytest.mark.parametrize("halt", [BookPause, Kill])
 def test_a_halt_withdraws_entries_without_waiting_for_the_desk(halt: type[Halt]) -> None:
     case = Case()
     stop_entry(case)

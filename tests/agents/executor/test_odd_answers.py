@@ -11,14 +11,14 @@ import pytest
 from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
-from quorum.testkit.venue.server import Request, Response
+from quorum.testkit.venue.server import HttpRequest, HttpResponse
 from tests.support.agents.executor.case import buy, outwait
 from tests.support.agents.executor.invariants import check_agreement, is_protected, owned
 from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rigs import RIGS
 
 pytestmark = pytest.mark.slow
-ODD_CODE = Response(200, {"retCode": 110999, "code": "1", "data": [{"sCode": "51999", "sMsg": "no"}]})
+ODD_CODE = HttpResponse(200, {"retCode": 110999, "code": "1", "data": [{"sCode": "51999", "sMsg": "no"}]})
 
 
 @pytest.fixture
@@ -40,14 +40,14 @@ def change_rows(rig: Any, method: str, change: Callable[[Any], Any]) -> None:
     rig.dialect._routes = rig.dialect.routes()
 
 
-def intercept(rig: Any, part: str, response: Response, times: int = 1000) -> list[Request]:
-    def answer(request: Request) -> Any:
+def intercept(rig: Any, part: str, response: HttpResponse, times: int = 1000) -> list[HttpRequest]:
+    def answer(request: HttpRequest) -> Any:
         if part not in request.path + request.body or len(caught) == times:
             return original(request)
         caught.append(request)
         return response
 
-    caught: list[Request] = []
+    caught: list[HttpRequest] = []
     original, rig.dialect.answer = rig.dialect.answer, answer
     return caught
 
@@ -152,7 +152,7 @@ def test_an_unknown_code_is_waited_out_if_a_second_stop_could_sell_the_owners_pa
 @pytest.mark.parametrize(("path", "status"), [("trades/latest", 429), ("trades/latest", 503), ("v2/orders", 503)])
 def test_only_a_rate_limit_bars_requests_and_only_to_its_host(rig: Any, world: World, path: str, status: int) -> None:
     buy(world)
-    caught = intercept(rig, path, Response(status, b"", retry_after_s=600), 1)
+    caught = intercept(rig, path, HttpResponse(status, b"", retry_after_s=600), 1)
     world.run(12, 2)
     world.want("flat")
     world.run(4)

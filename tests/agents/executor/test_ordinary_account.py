@@ -20,7 +20,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.testkit.venue.alpaca import Alpaca
-from quorum.testkit.venue.broker import Broker, Session, stock, time_on
+from quorum.testkit.venue.broker import Broker, TradingDay, stock, time_on
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.server import ResponseError, serve
 from tests.support.agents.executor.world import ACCOUNT, Clock, World
@@ -74,7 +74,7 @@ class Stocks(World):
 @pytest.fixture
 def world() -> Iterator[Stocks]:
     clock, markets = Clock(time_on(MONDAY, 15, 30)), [replace(stock(name), instrument=f"{name}@x") for name in "ABC"]
-    sessions = [Session(time_on(day, 9, 30), time_on(day, 16)) for day in (MONDAY, TUESDAY)]
+    sessions = [TradingDay(time_on(day, 9, 30), time_on(day, 16)) for day in (MONDAY, TUESDAY)]
     broker = Broker(markets, {"USD": Decimal(10_000)}, clock, sessions=sessions)
     for key in broker.markets:
         broker.set_price(key, Decimal(100))

@@ -16,7 +16,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import Placement
 from quorum.streams.workers.executor.live_executor import _problem_of
-from quorum.testkit.venue.account import Order
+from quorum.testkit.venue.account import AcceptedOrder
 from tests.support.agents.builders import BTC
 from tests.support.agents.executor.case import Case, every_kind, move_stop
 from tests.support.agents.executor.invariants import check_agreement, check_ownership
@@ -191,7 +191,7 @@ def one_sided() -> Case:
     return case.able(locks_position=True, is_one_sided=True)
 
 
-def owners_order(case: Case, side: Any = "buy") -> Order:
+def owners_order(case: Case, side: Any = "buy") -> AcceptedOrder:
     """Rest an order without the check for wash trades, which Alpaca skips for brackets."""
     terms: dict[str, Any] = {"order_type": "limit", "limit_price": D(50 if side == "buy" else 150), "send_by": 0}
     return case.engine._accept(Placement(id="web_1", instrument=BTC, side=side, quantity=D(1), **terms))

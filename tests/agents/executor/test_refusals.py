@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.case import Case
 from tests.support.agents.executor.world import ACCOUNT, Clock, World, market_of
 
@@ -34,7 +34,10 @@ def test_no_position_is_opened_that_one_market_order_could_not_close() -> None:
 
 def test_a_restart_does_not_hide_the_open_loss_of_another_instrument() -> None:
     clock, markets = Clock(), [market_of("perpetual", base) for base in ("BTC", "ETH")]
-    engine, (losing, other) = Engine(markets, {"USDT": Decimal(10**6)}, clock), (each.instrument for each in markets)
+    engine, (losing, other) = (
+        MatchingEngine(markets, {"USDT": Decimal(10**6)}, clock),
+        (each.instrument for each in markets),
+    )
     for key in (losing, other):
         engine.set_price(key, Decimal(1000))
     world = World(engine, DirectVenue(engine), clock.advance, replace(ACCOUNT, max_daily_loss=Decimal(100)))

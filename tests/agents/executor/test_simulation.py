@@ -9,8 +9,8 @@ import pytest
 
 from quorum.agents.executor import life, markets, protection, reports, trades
 from quorum.agents.executor.messages import ReadMarkets
-from quorum.agents.executor.state import InstrumentState, State
-from quorum.agents.executor.tasks import Rank, Task
+from quorum.agents.executor.state import ExecutorState, TradedInstrument
+from quorum.agents.executor.tasks import Rank, VenueCall
 from quorum.agents.executor.trades import on_funding
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.venue import FundingReport
@@ -18,7 +18,7 @@ from tests.support.agents.executor.simulation import Session
 from tests.support.agents.executor.world import Topics
 
 
-def _book_all_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:
+def _book_all_funding(state: ExecutorState, inst: TradedInstrument, payments: Sequence[FundingReport]) -> None:
     inst.shares.clear()
     on_funding(state, inst, payments)
 
@@ -38,7 +38,7 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "the owner's funding is the book's": lambda p: p.setattr(trades, "on_funding", _book_all_funding),
     "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
     "the rules are read only once": lambda p: p.setattr(
-        markets, "task", lambda _: Task(Rank.POLL, ReadMarkets(), NEVER)
+        markets, "task", lambda _: VenueCall(Rank.POLL, ReadMarkets(), NEVER)
     ),
     "nobody is fenced": lambda p: p.setattr(Topics, "is_fenced", False),
 }

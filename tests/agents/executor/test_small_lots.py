@@ -16,7 +16,7 @@ from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.builders import BTC
 from tests.support.agents.executor.invariants import check_agreement
 from tests.support.agents.executor.world import ACCOUNT, Clock, World, market_of
@@ -31,7 +31,7 @@ class Case(World):
     ) -> None:
         clock = Clock()
         market = market_of(kind, lot_size=D(lot), min_quantity=D(0 if "spot" in kind else "0.0001"))
-        engine = Engine([market], {"USDT": D(10_000)}, clock, fee_in=fee_in)
+        engine = MatchingEngine([market], {"USDT": D(10_000)}, clock, fee_in=fee_in)
         engine.set_price(BTC, D(50_000), D("50000.01"))
         execution = {"style": style, "lifetime_s": 5} if style else {}
         account = replace(ACCOUNT, max_daily_loss=D(1))

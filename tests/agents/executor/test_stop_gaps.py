@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.core import unsafe_to_leave
-from quorum.reports.resting_orders import Placed, resting, track
+from quorum.reports.resting_orders import RestingPlacement, resting, track
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
@@ -52,7 +52,7 @@ def test_a_stop_moves_in_place_or_else_is_replaced(fault: Fault | None, orders: 
 @pytest.mark.parametrize("ability", ["amends_stops", "attaches_stops"])
 def test_the_log_shows_which_stop_rests(ability: str) -> None:
     def shown() -> list[Decimal]:
-        placements: dict[str, Placed] = {}
+        placements: dict[str, RestingPlacement] = {}
         for event in case.written(Event):
             if isinstance(event, PlacementStarted | PlacementChanged | OrderFilled):
                 track(placements, event)

@@ -21,7 +21,7 @@ from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.schemas.venue import Placement, Quote, Refusal
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.builders import BTC, ETH
 from tests.support.agents.executor.case import every_kind
 from tests.support.agents.executor.invariants import check_agreement, is_protected, owned
@@ -40,7 +40,7 @@ class Case(World):
 
     def __init__(self, kind: str = "spot") -> None:
         clock = Clock()
-        engine = Engine([market_of(kind, base) for base in ("BTC", "ETH")], {"USDT": D(100_000)}, clock)
+        engine = MatchingEngine([market_of(kind, base) for base in ("BTC", "ETH")], {"USDT": D(100_000)}, clock)
         for key in engine.markets:
             engine.set_price(key, D(100))
         super().__init__(engine, DirectVenue(engine), clock.advance)

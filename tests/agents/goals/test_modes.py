@@ -175,7 +175,7 @@ def with_votes(scene: Scene) -> list[str]:
 def test_a_bias_expires_unless_a_vote_renews_it() -> None:
     scene = scene_of("consensus", strategy={"bias_ttl_min": 10})
     scene.send(vote(1, "BUY"), clock(9))
-    assert scene.desk.holdings[BTC].signal.vote_ends_at == at(11)
+    assert scene.desk.instruments[BTC].signal.vote_ends_at == at(11)
     scene.send(vote(9, "BUY"))
     assert targets(scene.market(RISING, 11)) == ["long"]
     lapsed = scene_of("consensus", strategy={"bias_ttl_min": 10})
@@ -211,7 +211,7 @@ def test_a_question_without_consensus_neither_drops_nor_renews_the_bias(bias_ttl
     requests = all_of(VerdictRequested, scene.send(clock(15)))
     answers = scene.send(verdict(requests[0], "SELL"), *map(no_verdict, requests[1:]))
     assert kinds(answers) == ["ConsensusFailed"]
-    assert scene.desk.holdings[BTC].signal.vote_ends_at == at(1 + bias_ttl_min)
+    assert scene.desk.instruments[BTC].signal.vote_ends_at == at(1 + bias_ttl_min)
     assert targets(scene.send(clock(16)) + scene.market(RISING, 17)) == expected
 
 
@@ -243,7 +243,7 @@ def test_missing_or_unusable_vote_levels_fall_back_to_atr_distances(
     scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0, "take_profit_atr": 3.0})
     scene.market(RISING)
     approval = only(TradeApproved, scene.send(vote(4, action, **given)))
-    atr = scene.desk.holdings[BTC].market.atr
+    atr = scene.desk.instruments[BTC].market.atr
     assert atr > 0.0
     stop_distance, take_profit_distance = None if stop_price else 2.0 * atr, None if target_price else 3.0 * atr
     assert levels_of(approval) == (stop_price, stop_distance, target_price, take_profit_distance)

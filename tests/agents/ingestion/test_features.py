@@ -32,7 +32,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.verdicts import PricePart
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from tests.support.agents.builders import BTC, ETH, T0, at, bar, make_book, make_input, quote, trade, tweet
 from tests.support.agents.markets import Market, frame_of
 from tests.support.agents.scene import Scene
@@ -61,19 +61,19 @@ def desk_after(*events: Event) -> Desk:
     return desk
 
 
-def market_after(*events: Event) -> ingestion.Market:
+def market_after(*events: Event) -> ingestion.MarketState:
     """Return what is known of the first instrument after the given events."""
     return desk_after(*events).listed[0].market
 
 
-def shown(market: ingestion.Market) -> PricePart:
+def shown(market: ingestion.MarketState) -> PricePart:
     """Return what a question shows of a market."""
     desk = started(BOOK)
     desk.listed[0].market = market
     return _price(desk, desk.listed[0])
 
 
-def indicators(market: ingestion.Market) -> list[float]:
+def indicators(market: ingestion.MarketState) -> list[float]:
     """Return what depends only on closed bars."""
     names = [each.name for each in dataclasses.fields(market)]
     values = [getattr(market, name) for name in names[names.index("close") : names.index("peak") + 1]]
@@ -177,12 +177,12 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
         seen.append([a, b, c, d])
 
     desk = started(replace(market.book(), features=BOOK.features))
-    host, [holding] = Host(desk, strategy=note), desk.listed
+    host, [instrument] = CodeHost(desk, strategy=note), desk.listed
     for each in market.frame().rows():
-        host.answer([(holding, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
-        price = _price(desk, holding)
+        host.answer([(instrument, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
+        price = _price(desk, instrument)
         assert price.bars <= ATR or seen[-1] == [price.ema_fast, price.ema_slow, price.rsi, price.atr]
-    assert len(seen) == holding.market.bars - ATR > 2 * ATR
+    assert len(seen) == instrument.market.bars - ATR > 2 * ATR
 
 
 # Feeds
@@ -296,8 +296,8 @@ def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
 def test_last_id_works_after_frames_with_and_without_stored_ids() -> None:
     desk = started(BOOK)
     frames = [
-        frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], desk.instruments),
-        frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], desk.instruments),
+        frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], desk.instrument_ids),
+        frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], desk.instrument_ids),
     ]
     for frame in frames:
         for row in frame.rows():

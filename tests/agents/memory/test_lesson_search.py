@@ -8,25 +8,25 @@ from statistics import NormalDist
 
 import pytest
 
-from quorum.agents.memory.search import Case, normal_tail, search
+from quorum.agents.memory.search import TradeCase, normal_tail, search
 from quorum.schemas.book.lessons import Conditions, LessonSettings
 from tests.support.agents.builders import at
 
 Returns = Callable[[Random, int, Conditions], float]
 
 
-def history(returns: Returns, seed: int = 0) -> list[Case]:
+def history(returns: Returns, seed: int = 0) -> list[TradeCase]:
     """Return 600 trades, four a day. The last 200 are the later ones."""
     random, cases = Random(seed), []
     for n in range(600):
         conditions = tuple(
             f"{kind}={random.randrange(count)}" for kind, count in zip("abcd", (2, 3, 5, 7), strict=True)
         )
-        cases.append(Case(at(360 * n), at(360 * n + 60), returns(random, n, conditions), conditions))
+        cases.append(TradeCase(at(360 * n), at(360 * n + 60), returns(random, n, conditions), conditions))
     return cases
 
 
-def proposed(cases: list[Case]) -> list[Conditions]:
+def proposed(cases: list[TradeCase]) -> list[Conditions]:
     return [each.conditions for each in search(cases, LessonSettings(), ())[1] if not each.objection]
 
 

@@ -57,7 +57,7 @@ def bring_to(scene: Scene, order: OrderRequested, status: Status) -> None:
 
 
 def is_working(scene: Scene, order: OrderRequested) -> bool:
-    return order.id in scene.desk.holdings[order.instrument].orders.working
+    return order.id in scene.desk.instruments[order.instrument].orders.working
 
 
 def complaints(answers: list[Event]) -> list[str]:
@@ -122,7 +122,7 @@ def test_only_the_latest_finished_orders_are_remembered() -> None:
         orders = [*enter(scene, minutes=1 + i / 1000).values()][::-1]
         scene.send(wants(1 + i / 1000, "flat"), *map(canceled, orders))
         ended += [order.id for order in orders]
-    assert scene.desk.holdings[BTC].orders == Orders(ended=dict.fromkeys(ended[-MAX_ENDED:], ANY))
+    assert scene.desk.instruments[BTC].orders == Orders(ended=dict.fromkeys(ended[-MAX_ENDED:], ANY))
 
 
 def test_an_entry_is_remembered_as_long_as_its_stop_is_working() -> None:
@@ -134,7 +134,7 @@ def test_an_entry_is_remembered_as_long_as_its_stop_is_working() -> None:
     for i in range(MAX_ENDED + 1):
         old, stop = stop, only(OrderRequested, scene.send(accepted(stop), wants(2, "long", stop=91 + i / 10)))
         scene.send(accepted(stop), canceled(old))
-    assert len(scene.desk.holdings[BTC].orders.ended) == MAX_ENDED
+    assert len(scene.desk.instruments[BTC].orders.ended) == MAX_ENDED
     [again] = all_of(OrderRequested, scene.send(expired(orders["take_profit"])))
     assert (again.role, again.trigger_price, again.protects) == ("take_profit", Decimal(120), orders["entry"].id)
 

@@ -108,7 +108,7 @@ def test_an_entry_awaits_its_own_exit_only_on_the_side_that_was_left(again: str,
     set_position(scene, "long")
     leave(scene)
     scene.send(wants(2, again, limit=95 if waits else 105))
-    assert awaits_own_exit(scene.desk.holdings[BTC]) == waits
+    assert awaits_own_exit(scene.desk.instruments[BTC]) == waits
 
 
 @both_sides

@@ -38,7 +38,7 @@ def test_a_large_trade_waits_for_confirmation_and_is_approved_unchanged() -> Non
     assert (approval.take_profit_distance, approval.max_notional) == (Decimal(12), Decimal(8000))
     assert [clamp.limit for clamp in approval.clamps] == ["max_position_pct"]
     assert set(orders_in(answers)) == {"entry", "stop", "take_profit"}
-    assert not scene.desk.holdings[BTC].permits.confirmations
+    assert not scene.desk.instruments[BTC].pending.confirmations
 
 
 def test_small_trades_and_exits_need_no_confirmation() -> None:
@@ -73,7 +73,7 @@ def test_an_unconfirmed_trade_expires() -> None:
     assert scene.desk.due == request.expires_at
     assert all_of(TradeRejected, scene.send(clock(5.99))) == []
     assert only(TradeRejected, scene.send(clock(6))).reason == "not confirmed in time"
-    assert not scene.desk.holdings[BTC].permits.confirmations
+    assert not scene.desk.instruments[BTC].pending.confirmations
     assert only(AlertRaised, scene.send(confirm(6.1, request.id))).text.endswith("has lapsed, or is unknown")
 
 
@@ -139,4 +139,4 @@ def test_the_kill_switch_rejects_trades_awaiting_confirmation() -> None:
     scene = confirm_scene()
     request = asked(scene)
     assert all_of(TradeRejected, scene.send(kill(2)))[0].proposal == request.proposal
-    assert not scene.desk.holdings[BTC].permits.confirmations
+    assert not scene.desk.instruments[BTC].pending.confirmations

@@ -256,7 +256,7 @@ def test_a_cooldown_grants_no_second_daily_loss_but_a_new_drawdown() -> None:
     drawdown = staged("drawdown", resets={"drawdown": "cooldown"})
     for stage in (daily, drawdown):
         stage.send(clock(12), bar(13, 89.0))
-    assert [list(each.desk.breakers.constraints) for each in (daily, drawdown)] == [["daily_loss"], []]
+    assert [list(each.desk.breakers.restrictions) for each in (daily, drawdown)] == [["daily_loss"], []]
 
 
 @pytest.mark.parametrize("was_on", [True, False], ids=["resumed", "turned on"])

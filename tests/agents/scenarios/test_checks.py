@@ -13,7 +13,7 @@ import pytest
 from quorum.agents.policy.rejections import proposed_again
 from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.agents.risk.limits import limits_of
-from quorum.ledger.margin import Holding, cushion
+from quorum.ledger.margin import MarkedPosition, cushion
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
@@ -263,7 +263,7 @@ def test_the_account_survives_exactly_the_distance_against_all_positions() -> No
     set_position(scene, "long")
     accounts = scene.desk.accounts
     moved = zip(scene.desk.book.instruments, (each.position for each in scene.desk.listed), (80, 120, 100), strict=True)
-    holdings = [Holding(each, held.quantity, held.cost, Decimal(price)) for each, held, price in moved]
+    holdings = [MarkedPosition(each, held.quantity, held.cost, Decimal(price)) for each, held, price in moved]
     assert 0 <= cushion(holdings[0], accounts.cash, holdings) < 0.1
 
 

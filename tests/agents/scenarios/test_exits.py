@@ -301,8 +301,8 @@ def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
     position = Position(TRAIL)
     opened = position.desk.listed[0].trade
     assert opened
-    assert opened.managed
-    before = {name: value for name, value in asdict(opened.managed).items() if isinstance(value, Decimal)}
+    assert opened.exit_state
+    before = {name: value for name, value in asdict(opened.exit_state).items() if isinstance(value, Decimal)}
     position.send(make_input(CorporateActionTaken, 4.5, BTC, action="split", per_share=2.0))
     for name, value in before.items():
-        assert getattr(opened.managed, name) == value / 2 != 0, name
+        assert getattr(opened.exit_state, name) == value / 2 != 0, name

@@ -175,7 +175,7 @@ def test_a_confirmed_trade_keeps_the_situation_of_its_proposal() -> None:
 def test_the_memory_survives_a_change_of_the_book() -> None:
     desk = after([WIN, WIN, WIN, LOSS]).desk
     book = replace(make_book([ETH, BTC]), rag=RagSettings(max_trades=3))
-    before, now = (similar_trades(each, each.holdings[BTC], 1) for each in (desk, continued(desk, book)))
+    before, now = (similar_trades(each, each.instruments[BTC], 1) for each in (desk, continued(desk, book)))
     assert (len(before), now) == (4, before[:3])
 
 

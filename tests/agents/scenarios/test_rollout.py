@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.agents.rollout.stages import successor_of
 from quorum.agents.running import RunningBook
-from quorum.agents.state.track_record import Outcome, TrackRecord, margin_of, objection
+from quorum.agents.state.track_record import TrackRecord, TrialOutcome, margin_of, objection
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
@@ -102,7 +102,7 @@ class Session:
 
     def bias(self) -> ConsensusReached | None:
         assert self.running.desk is not None
-        return self.running.desk.holdings[BTC].signal.vote
+        return self.running.desk.instruments[BTC].signal.vote
 
 
 def with_full_vote(book: Book | None = None) -> Session:
@@ -239,7 +239,11 @@ def test_a_constant_answer_is_chosen_for_each_instrument() -> None:
     record = TrackRecord()
     for _ in range(100):
         record.add(
-            [Outcome(BTC, side=1, move=1, incumbent_gain=0), Outcome(ETH, side=-1, move=-1, incumbent_gain=0)], 1
+            [
+                TrialOutcome(BTC, side=1, move=1, incumbent_gain=0),
+                TrialOutcome(ETH, side=-1, move=-1, incumbent_gain=0),
+            ],
+            1,
         )
     assert "a constant answer's 100.0%" in objection(record, 100, book_of().rollout)
 
@@ -277,7 +281,7 @@ def test_only_an_operator_undoes_an_operators_demotion() -> None:
 
 
 def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> None:
-    record, right_call = TrackRecord(), Outcome(BTC, side=1, move=1, incumbent_gain=0)
+    record, right_call = TrackRecord(), TrialOutcome(BTC, side=1, move=1, incumbent_gain=0)
     record.add([right_call, replace(right_call, instrument=ETH, side=0)], 1)
     record.add([replace(right_call, side=-1), replace(right_call, instrument=ETH, side=-1)], 1)
     assert record.performance().accuracy == pytest.approx(1 / 3)
@@ -413,5 +417,5 @@ def test_the_interval_holds_for_overlapping_rounds_at_irregular_times() -> None:
 
 def test_an_unchanged_price_is_no_outcome() -> None:
     record = TrackRecord()
-    assert not record.add([Outcome(BTC, side=1, move=0, incumbent_gain=0)], 1.0)
+    assert not record.add([TrialOutcome(BTC, side=1, move=0, incumbent_gain=0)], 1.0)
     assert record == TrackRecord()

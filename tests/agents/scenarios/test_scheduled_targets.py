@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.goals.authors import expire_weights
+from quorum.agents.goals.sources import expire_weights
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.corporate_actions import CorporateActionTaken

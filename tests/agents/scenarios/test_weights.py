@@ -452,4 +452,4 @@ def test_a_weight_that_has_waited_since_an_earlier_rebalance_also_gets_the_room_
     settle(scene, rebalance(1))
     for sale in rebalance(2), rebalance(3):
         settle(scene, sale)
-    assert [scene.desk.holdings[name].position.quantity for name in names] == [0, 0, 500, 500, 0]
+    assert [scene.desk.instruments[name].position.quantity for name in names] == [0, 0, 500, 500, 0]

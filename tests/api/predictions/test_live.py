@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from quorum.api.predictions.analysis import analyze, find_subject
 from quorum.api.routes import overview, predictions
-from quorum.api.served_books import Sources
-from quorum.api.shared_results import Derived, Feed
+from quorum.api.served_books import ServedBooks
+from quorum.api.shared_results import Broadcast, Derived
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import NotFoundError, QuorumError
@@ -30,15 +30,15 @@ from tests.support.patience import PATIENCE_S
 pytestmark = pytest.mark.slow
 
 
-def following(run: Path, **timelines: Timeline) -> Sources:
-    sources = Sources([run], KafkaLog(Kafka(bootstrap="unused:9092")))
+def following(run: Path, **timelines: Timeline) -> ServedBooks:
+    sources = ServedBooks([run], KafkaLog(Kafka(bootstrap="unused:9092")))
     sources.follower = cast("Any", SimpleNamespace(timelines=timelines))
     return sources
 
 
 def test_clients_share_each_message_and_a_stuck_one_delays_nobody() -> None:
     async def scenario() -> None:
-        rounds, numbers, received, feed = asyncio.Semaphore(0), count(), asyncio.Queue[str](), Feed()
+        rounds, numbers, received, feed = asyncio.Semaphore(0), count(), asyncio.Queue[str](), Broadcast()
 
         async def build() -> str:
             return str(next(numbers))
@@ -61,8 +61,8 @@ def test_clients_share_each_message_and_a_stuck_one_delays_nobody() -> None:
 def test_a_client_that_stops_reading_is_dropped(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(predictions, "SEND_TIMEOUT_S", 0)
     socket = Mock(accept=AsyncMock(), receive=asyncio.Future, send_text=Mock(side_effect=lambda _: asyncio.Future()))
-    socket.app.state.feed = Feed()
-    asyncio.run(predictions.prediction_stream(socket, Sources([run]), "BTC"))
+    socket.app.state.feed = Broadcast()
+    asyncio.run(predictions.prediction_stream(socket, ServedBooks([run]), "BTC"))
     assert socket.send_text.call_count == 1
 
 
@@ -72,7 +72,7 @@ def test_the_stream_of_heads_misses_no_change(run: Path, monkeypatch: pytest.Mon
     sources = following(run, a=timeline)
 
     async def scenario() -> None:
-        events = aiter((await overview.stream(sources, Feed())).body_iterator)
+        events = aiter((await overview.stream(sources, Broadcast())).body_iterator)
         assert str(await anext(events)).startswith("retry")
         for seq in (7, 8, 9):
             timeline.last_seq = seq

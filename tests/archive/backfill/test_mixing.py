@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill.exchange_history import Venue
-from quorum.archive.backfill.run import Outcome, backfill
-from quorum.archive.importers.settings import Settings
+from quorum.archive.backfill.exchange_history import ExchangeMarket
+from quorum.archive.backfill.run import BackfillResult, backfill
+from quorum.archive.importers.settings import ImportSettings
 from quorum.cli.data.download import _rows
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.store.protocol import FolderStore
@@ -37,7 +37,7 @@ def download(
     until: int = 30,
     oldest_ms: int = 0,
     error: str = "BadRequest",
-) -> Outcome:
+) -> BackfillResult:
     async def answer(_: str, __: str, opened: int, limit: int) -> object:
         if opened < oldest_ms:
             raise getattr(ccxt, error)("too long ago")
@@ -47,12 +47,12 @@ def download(
     exchange.fetch_ohlcv, exchange.feature_value = answer, lambda *_: 100
     request = request_for("binance", "bars", START_MS + since * DAY_MS, START_MS + until * DAY_MS)
     request = replace(request, timeframe="1d", interval_ns=NS_PER_DAY)
-    return asyncio.run(backfill(Venue(exchange, request.symbol), FolderStore(root), request))
+    return asyncio.run(backfill(ExchangeMarket(exchange, request.symbol), FolderStore(root), request))
 
 
 def import_days(root: Path, candles: list[Any], instrument: str = "BTC/USDT@binance") -> None:
     lines = ["ts,open,high,low,close,volume", *(",".join(map(str, each)) for each in candles[:STORED])]
-    imported(text_file(root / "b.csv", "\n".join(lines)), Settings(kind="bars", instrument=instrument), root)
+    imported(text_file(root / "b.csv", "\n".join(lines)), ImportSettings(kind="bars", instrument=instrument), root)
 
 
 @pytest.fixture(params=["downloaded", "imported"])

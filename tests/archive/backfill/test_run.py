@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from quorum.archive.backfill import exchange_history as venue_module
 from quorum.archive.backfill.exchange_history import CALLS
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
@@ -80,7 +80,7 @@ def test_backfilled_bars_equal_imported_bars(tmp_path: Path) -> None:
         if at < START_MS + DAY_MS - MINUTE_MS
     ]
     file = text_file(tmp_path / "b.csv", "\n".join(["ts,open,high,low,close,volume", *lines]))
-    imported(file, Settings(kind="bars", instrument="BTC/USDT@binance"), tmp_path / "imported")
+    imported(file, ImportSettings(kind="bars", instrument="BTC/USDT@binance"), tmp_path / "imported")
     held = rows(tmp_path / "fetched", "bars")
     assert held == rows(tmp_path / "imported", "bars")
     assert outcome.rows == len(held) == 1_435
@@ -215,12 +215,12 @@ def test_waits_as_long_as_the_retry_after_header_says(tmp_path: Path) -> None:
     market.fault = lambda asked: (429, b"{}", {"Retry-After": "1"}) if asked == 3 else None
     waited: list[float] = []
 
-    async def counted(self: venue_module.Venue) -> None:
+    async def counted(self: venue_module.ExchangeMarket) -> None:
         waited.append(self._not_before)
         self._not_before = 0.0
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(venue_module.Venue, "_wait", counted)
+        patch.setattr(venue_module.ExchangeMarket, "_wait", counted)
         patch.setattr(venue_module, "time", Mock(wraps=time, monotonic=lambda: 0.0))
         fetch(tmp_path, market, request_for("binance", "bars", START_MS, START_MS + DAY_MS))
     assert 0.9 < max(waited) < 1.5

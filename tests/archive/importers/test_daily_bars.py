@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.report import CONFLICT, MINOR, Report
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.report import CONFLICT, MINOR, ImportReport
+from quorum.archive.importers.settings import ImportSettings
 from quorum.connectors.external_data import utc
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
@@ -19,9 +19,11 @@ DAYS = dates("2023-07-03", 40, weekdays=True)
 LINES = [f"{day},10,12,9,11,5000" for day in DAYS]
 
 
-def report_of(folder: Path, lines: Iterable[str], header: str = HEADER, name: str = "ACME", lost: int = 1) -> Report:
+def report_of(
+    folder: Path, lines: Iterable[str], header: str = HEADER, name: str = "ACME", lost: int = 1
+) -> ImportReport:
     path = text_file(folder / f"{name}.csv", "\n".join([header, *lines, ""]))
-    (report,) = imported(path, Settings(kind="auto", max_lost_pct=lost))
+    (report,) = imported(path, ImportSettings(kind="auto", max_lost_pct=lost))
     return report
 
 
@@ -60,7 +62,7 @@ def test_derived_or_ambiguous_prices_are_asked_for_as_those_of_bars(tmp_path: Pa
         report_of(tmp_path, (",".join([line] * len(forms)) for line in LINES), ",".join(map(header_like, forms)))
 
 
-def with_previous_closes(folder: Path, name: str, missing: str = "") -> Report:
+def with_previous_closes(folder: Path, name: str, missing: str = "") -> ImportReport:
     prices = [26.5] * 10 + [26] * 10 + [20] * 20
     lines = (f"{day},{p},{p},{p},{p},100,{p}" for day, p in zip(DAYS, prices, strict=True) if day != missing)
     return report_of(folder, lines, f"{HEADER},pre_close", name)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, text_file
 
@@ -26,7 +26,7 @@ NEWS = "".join(f"2024-06-0{day} 10:00,Acme wins order number {day},Wire\n" for d
     ids=["before prices", "after prices", "before news", "after news"],
 )
 def test_placeholders_are_no_loss(tmp_path: Path, content: str) -> None:
-    (report,) = imported(text_file(tmp_path / "ACME.csv", content), Settings())
+    (report,) = imported(text_file(tmp_path / "ACME.csv", content), ImportSettings())
     assert (report.rows_kept, report.rows_read, report.losses) == (5, content.count("\n") - 1, {})
 
 
@@ -43,10 +43,10 @@ def test_placeholders_are_no_loss(tmp_path: Path, content: str) -> None:
 def test_a_header_that_does_not_fit_is_named(tmp_path: Path, header: str) -> None:
     lines, width = (NEWS, 3) if "title" in header else (PRICES, 6)
     with pytest.raises(ArchiveError, match=f"the header has {header.count(',') + 1} fields, but row 1 has {width}"):
-        imported(text_file(tmp_path / "ACME.csv", f"{header}\n{lines}"), Settings())
+        imported(text_file(tmp_path / "ACME.csv", f"{header}\n{lines}"), ImportSettings())
 
 
 @pytest.mark.parametrize("cell", ["soon", "2024-13-45", ""])
 def test_an_unreadable_time_is_quoted(tmp_path: Path, cell: str) -> None:
     with pytest.raises(ArchiveError, match=rf"the time is missing or cannot be read \(ACME, line 7: '{cell}'\)"):
-        imported(text_file(tmp_path / "ACME.csv", f"{HEADER}{PRICES}{cell},10,12,9,11,500\n"), Settings())
+        imported(text_file(tmp_path / "ACME.csv", f"{HEADER}{PRICES}{cell},10,12,9,11,500\n"), ImportSettings())

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.archive.importers.run import import_files, read_batches
-from quorum.archive.importers.settings import MissingOptionError, Settings
+from quorum.archive.importers.settings import ImportSettings, MissingOptionError
 from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import FolderStore
@@ -63,8 +63,8 @@ def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_pa
     (path,) = shared_data(f"formats/{name}").iterdir()
     if zone:
         with pytest.raises(MissingOptionError, match="--tz"):
-            imported(path, Settings(), tmp_path)
-    (report,) = imported(path, Settings(tz="".join(zone)), tmp_path)
+            imported(path, ImportSettings(), tmp_path)
+    (report,) = imported(path, ImportSettings(tz="".join(zone)), tmp_path)
     held = rows(tmp_path, report.kind)
     first = held[0]
     assert (first["key"], len(held), utc(first["occurred_at"])[:16]) == (f"{symbol}@file", int(count), at)
@@ -113,7 +113,7 @@ def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_pa
 )
 def test_a_format_is_recognized(tmp_path: Path, name: str, text: str, encoding: str, closes_at: str) -> None:
     path = text_file(tmp_path / name, text.encode(encoding)) if encoding else zip_file(tmp_path / name, X=text)
-    imported(path, Settings())
+    imported(path, ImportSettings())
     first, _ = rows(tmp_path / "archive", "bars")
     assert [first[each] for each in ("key", *OHLC.split(","))] == ["X@file", 2, 4, 1, 3]
     assert utc(first["observed_at"]).startswith(closes_at)
@@ -122,13 +122,13 @@ def test_a_format_is_recognized(tmp_path: Path, name: str, text: str, encoding: 
 def test_a_printed_table_is_refused(tmp_path: Path) -> None:
     path = text_file(tmp_path / "X.txt", "      date  open  high  low  close\n2024-01-02     2     4    1      3\n")
     with pytest.raises(ArchiveError, match="aligned with spaces"):
-        imported(path, Settings())
+        imported(path, ImportSettings())
 
 
 def test_an_ambiguous_order_of_day_and_month_is_asked(tmp_path: Path) -> None:
     path = text_file(tmp_path / "X.csv", f"date,{OHLC}\n01/02/2024,1,1,1,1\n02/02/2024,1,1,1,1\n")
     with pytest.raises(MissingOptionError, match="--time-format"):
-        imported(path, Settings())
+        imported(path, ImportSettings())
 
 
 def test_daily_bars_share_a_file_in_which_each_source_is_replaced_alone(tmp_path: Path) -> None:
@@ -138,11 +138,11 @@ def test_daily_bars_share_a_file_in_which_each_source_is_replaced_alone(tmp_path
         )
 
     root = tmp_path / "archive"
-    list(import_files([daily("A", 1), daily("B", 2)], root, Settings()))
+    list(import_files([daily("A", 1), daily("B", 2)], root, ImportSettings()))
     once = contents(root)
-    imported(daily("A", 1), Settings())
+    imported(daily("A", 1), ImportSettings())
     assert contents(root) == once
-    imported(daily("A", 3), Settings())
+    imported(daily("A", 3), ImportSettings())
     assert [row["close"] for row in rows(root, "bars")] == [3, 2, 3, 2]
     assert len(list(root.rglob("*.parquet"))) == 1
     assert [(each.source, each.rows) for each in check_archive(FolderStore(root)).series] == [
@@ -154,21 +154,21 @@ def test_daily_bars_share_a_file_in_which_each_source_is_replaced_alone(tmp_path
 def test_a_renamed_ninjatrader_file_is_not_guessed_at(tmp_path: Path) -> None:
     path = text_file(tmp_path / "X.txt", b"20240102 143100;2;4;1;3;9\n20240102 143200;2;4;1;3;9\n")
     with pytest.raises(ArchiveError, match="NinjaTrader or HistData; set --time-is"):
-        imported(path, Settings(tz="UTC"))
-    imported(path, Settings(tz="UTC", time_is="close"))
+        imported(path, ImportSettings(tz="UTC"))
+    imported(path, ImportSettings(tz="UTC", time_is="close"))
     assert utc(rows(tmp_path / "archive", "bars")[0]["observed_at"]).startswith("2024-01-02T14:31")
 
 
 @pytest.mark.parametrize(("code", "volume"), [("000001.SZ", 1234), ("00700.HK", 12.34), ("CU2401.SHF", 12.34)])
 def test_tushare_counts_mainland_shares_in_lots(tmp_path: Path, code: str, volume: float) -> None:
     lines = "".join(f"{n},{code},2024010{3 - n},2,4,1,3,12.34\n" for n in range(2))
-    imported(text_file(tmp_path / "a.csv", f",ts_code,trade_date,{OHLC},vol\n{lines}".encode()), Settings())
+    imported(text_file(tmp_path / "a.csv", f",ts_code,trade_date,{OHLC},vol\n{lines}".encode()), ImportSettings())
     assert rows(tmp_path / "archive", "bars")[0]["volume"] == volume
 
 
 def test_a_report_names_daily_bars_by_their_date(tmp_path: Path) -> None:
     (path := tmp_path / "X.csv").write_text(f"date,{OHLC}\n2025-06-05,2,4,1,3\n2025-06-06,2,4,1,4\n")
-    (report,) = imported(path, Settings(), tmp_path / "archive")
+    (report,) = imported(path, ImportSettings(), tmp_path / "archive")
     assert report.outliers
     assert [each[5:10] for each in (report.first, report.last, report.outliers.largest_at)] == [
         "06-05",
@@ -189,6 +189,6 @@ def test_the_members_of_a_zip_share_its_limit(tmp_path: Path, monkeypatch: pytes
                 file.write(tmp_path / "one", f"S{n}.parquet")
         return path
 
-    assert len(read_batches(zipped(2), tmp_path, Settings(instrument="A/USD@x"))) == 2
+    assert len(read_batches(zipped(2), tmp_path, ImportSettings(instrument="A/USD@x"))) == 2
     with pytest.raises(ArchiveError, match="unpacks to more"):
-        read_batches(zipped(8), tmp_path, Settings(instrument="A/USD@x"))
+        read_batches(zipped(8), tmp_path, ImportSettings(instrument="A/USD@x"))

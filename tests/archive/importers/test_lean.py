@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import BARS, TICKS, imported, rows, text_file, zip_file
 
@@ -47,7 +47,7 @@ def test_each_futures_contract_becomes_an_instrument(tmp_path: Path) -> None:
         es_minute_trade_201312="0,1,2,1,2,9\n60000,2,2,2,2,1\n",
         es_minute_trade_201403="0,3,3,3,3,1\n",
     )
-    settings = Settings(kind="bars", instrument="{symbol}/USD@cme")
+    settings = ImportSettings(kind="bars", instrument="{symbol}/USD@cme")
     reports = imported(path, settings, tmp_path / "a")
     assert [report.keys for report in reports] == [["ES-201312/USD@cme"], ["ES-201403/USD@cme"]]
     assert len(rows(tmp_path / "a", "bars")) == 3
@@ -86,7 +86,7 @@ def test_rejects_an_unsuitable_zip_and_writes_nothing(tmp_path: Path, path: Path
 def test_an_unreadable_contract_stops_the_import_of_all_contracts(tmp_path: Path) -> None:
     path = zip_file(tmp_path / FUTURES, a_201312="0,1,2,1,2,9\n", b_201403="0,what\n")
     with pytest.raises(ArchiveError, match="is not of the form"):
-        imported(path, Settings(kind="bars", instrument="{symbol}/USD@cme"), tmp_path / "a")
+        imported(path, ImportSettings(kind="bars", instrument="{symbol}/USD@cme"), tmp_path / "a")
     assert not (tmp_path / "a").exists()
 
 

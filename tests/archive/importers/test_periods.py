@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 
@@ -15,7 +15,7 @@ def names(folder: Path, column: str, cells: str, last: str = "2023-12-31") -> li
     """Import three figures, by default the last two for the same day, and return the names of their series."""
     ends = zip(("2023-09-30", "2023-12-31", last), cells.split(","), strict=True)
     lines = "".join(f"{end},2024-02-20,{cell},{n}\n" for n, (end, cell) in enumerate(ends))
-    imported(text_file(folder / "a.csv", f"date,known_at,{column},sales\n{lines}"), Settings(kind="series"))
+    imported(text_file(folder / "a.csv", f"date,known_at,{column},sales\n{lines}"), ImportSettings(kind="series"))
     return [row["name"] for row in sorted(rows(folder / "archive", "series"), key=lambda row: row["reading"])]
 
 

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from quorum.archive.importers.column_names import OHLC
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 from tests.support.cli.markets import dates
@@ -26,7 +26,7 @@ def dated(header: str, cells: Any, days: list[str] = DAYS) -> str:
 
 
 def stored(folder: Path, text: str, **options: Any) -> list[dict[str, Any]]:
-    imported(text_file(folder / "ACME.csv", text), Settings(**options))
+    imported(text_file(folder / "ACME.csv", text), ImportSettings(**options))
     return rows(folder / "archive", "bars")
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from tests.support.archive.importers.files import imported, text_file
 
 CALM = "Date,Open,High,Low,Close,Volume\n" + "".join(f"2024-06-0{day},100,101,99,100,500\n" for day in range(3, 8))
@@ -18,7 +18,7 @@ CALM = "Date,Open,High,Low,Close,Volume\n" + "".join(f"2024-06-0{day},100,101,99
     ids=["calm", "wide", "busy", "locked"],
 )
 def test_a_crash_is_no_split(tmp_path: Path, bar: str, is_split: bool) -> None:
-    (report,) = imported(text_file(tmp_path / "ACME.csv", f"{CALM}2024-06-10,{bar}\n"), Settings())
+    (report,) = imported(text_file(tmp_path / "ACME.csv", f"{CALM}2024-06-10,{bar}\n"), ImportSettings())
     assert ("splits" in report.unmodeled.get(report.keys[0], {})) == is_split
 
 
@@ -27,6 +27,6 @@ def test_a_crash_is_no_split(tmp_path: Path, bar: str, is_split: bool) -> None:
 )
 def test_a_known_future_may_be_negative(tmp_path: Path, name: str, define: dict[str, str], is_doubted: bool) -> None:
     file = text_file(tmp_path / f"{name}.csv", f"{CALM}2024-06-10,17,18,-40,-37,500\n")
-    (report,) = imported(file, Settings(define=define))
+    (report,) = imported(file, ImportSettings(define=define))
     (note,) = (each for each in report.notes if "below zero" in each)
     assert ("unless this is a future" in note) == is_doubted

@@ -9,12 +9,12 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.archive.importers.raw_tables import ROW, members, read_table
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from tests.support.archive.importers.files import text_file
 
 
-def read(path: Path) -> tuple[pa.Table, Report]:
-    report = Report(source=path.name, path=path.name, source_sha256="", kind="bars")
+def read(path: Path) -> tuple[pa.Table, ImportReport]:
+    report = ImportReport(source=path.name, path=path.name, source_sha256="", kind="bars")
     ((_, data),) = members(path, path.read_bytes())
     return read_table(data, path, report), report
 

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.archive.importers.previous_imports import REPORTS
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.archive.importers.run import files_below, import_files
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import (
     BARS,
@@ -50,7 +50,7 @@ def test_bars_close_one_interval_after_they_open(tmp_path: Path) -> None:
 def test_the_report_is_saved_in_the_archive(tmp_path: Path) -> None:
     (report,) = imported(text_file(tmp_path / "b.csv", bar_lines(0, 1, 5)), BARS)
     (saved,) = (tmp_path / "archive" / REPORTS).iterdir()
-    assert msgspec.json.decode(saved.read_bytes(), type=Report) == replace(report, instruments=msgspec.UNSET)
+    assert msgspec.json.decode(saved.read_bytes(), type=ImportReport) == replace(report, instruments=msgspec.UNSET)
     assert report.gaps is not None
     assert (report.gaps.holes, report.gaps.missing) == (1, 3)
 
@@ -163,7 +163,7 @@ def test_a_damaged_report_stops_the_import_before_anything_is_written(tmp_path: 
     ],
 )
 def test_rejects_invalid_and_inapplicable_options(
-    tmp_path: Path, settings: Settings, changed: dict[str, object], message: str
+    tmp_path: Path, settings: ImportSettings, changed: dict[str, object], message: str
 ) -> None:
     lines = bar_lines(0, 1).replace("1500000000", "2017-07-14 02:40:00").replace("1500000060", "2017-07-14 02:41:00")
     path = text_file(tmp_path / "b.csv", lines)

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.connectors.external_data import utc
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
@@ -21,7 +21,7 @@ TWEET_ID = (NOON_S * 1_000 - 1_288_834_974_657) << 22
 
 
 def stored(folder: Path, content: str | bytes, name: str = "f.csv", **options: Any) -> list[dict[str, Any]]:
-    (report,) = imported(text_file(folder / name, content), Settings(**options))
+    (report,) = imported(text_file(folder / name, content), ImportSettings(**options))
     return [
         {"title": row["text"], "source": row.get("author"), "at": utc(row["observed_at"])} | row
         for row in rows(folder / "archive", report.kind)
@@ -29,7 +29,7 @@ def stored(folder: Path, content: str | bytes, name: str = "f.csv", **options: A
 
 
 def notes(folder: Path, content: str) -> str:
-    (report,) = imported(text_file(folder / "f.csv", content), Settings(), dry=True)
+    (report,) = imported(text_file(folder / "f.csv", content), ImportSettings(), dry=True)
     return "\n".join(report.notes)
 
 

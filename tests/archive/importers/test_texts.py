@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.importers.report import NO_TEXT, Report
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.report import NO_TEXT, ImportReport
+from quorum.archive.importers.settings import ImportSettings
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import MAX_TEXT_CHARS
@@ -22,7 +22,9 @@ from tests.support.archive.importers.files import NEWS, TWEETS, imported, rows, 
 SIGNED = replace(TWEETS, source="")
 
 
-def import_texts(folder: Path, settings: Settings, *records: dict[str, Any]) -> tuple[list[dict[str, Any]], Report]:
+def import_texts(
+    folder: Path, settings: ImportSettings, *records: dict[str, Any]
+) -> tuple[list[dict[str, Any]], ImportReport]:
     lines = "".join(json.dumps({"ts": "2017-03-01T12:00:00Z"} | record) + "\n" for record in records)
     (report,) = imported(text_file(folder / "t.jsonl.gz", lines), settings)
     return rows(folder / "archive", settings.kind), report
@@ -60,14 +62,14 @@ def test_the_source_option_replaces_only_missing_authors(tmp_path: Path) -> None
 
 
 def test_a_text_without_an_author_or_a_key_is_about_the_market(tmp_path: Path) -> None:
-    (tweet,), _ = import_texts(tmp_path, Settings(kind="tweets"), {"id": "1", "text": "x"})
+    (tweet,), _ = import_texts(tmp_path, ImportSettings(kind="tweets"), {"id": "1", "text": "x"})
     assert (tweet["author"], tweet["key"]) == ("unknown", "market")
 
 
 def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) -> None:
     found, report = import_texts(
         tmp_path,
-        Settings(kind="tweets", source="s", max_lost_pct=100),
+        ImportSettings(kind="tweets", source="s", max_lost_pct=100),
         {"id": "1", "symbol": "AAPL", "text": "x"},
         {"id": "1", "symbol": "JPM", "text": "x"},
         {"id": "2", "symbol": None, "text": "x"},
@@ -79,7 +81,7 @@ def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) 
 @pytest.mark.parametrize("listed", ["AAPL,MSFT", "AAPL; MSFT; AAPL", "AAPL|MSFT", "['AAPL', 'MSFT']", ["AAPL", "MSFT"]])
 def test_a_text_that_lists_several_symbols_is_stored_for_each(tmp_path: Path, listed: str | list[str]) -> None:
     found, report = import_texts(
-        tmp_path, Settings(kind="tweets", source="s"), {"id": "1", "symbol": listed, "text": "x"}
+        tmp_path, ImportSettings(kind="tweets", source="s"), {"id": "1", "symbol": listed, "text": "x"}
     )
     assert [(row["id"], row["key"]) for row in found] == [("1", "AAPL"), ("1/MSFT", "MSFT")]
     assert (report.rows_read, report.copies, report.rows_kept) == (1, 1, 2)
@@ -94,7 +96,7 @@ def test_a_text_with_only_a_date_is_known_when_that_day_has_ended(tmp_path: Path
 def test_the_symbol_option_finds_a_symbol_among_several(tmp_path: Path) -> None:
     found, _ = import_texts(
         tmp_path,
-        Settings(kind="tweets", source="s", symbol="MSFT"),
+        ImportSettings(kind="tweets", source="s", symbol="MSFT"),
         {"id": "1", "symbol": ["AAPL", "MSFT"], "text": "x"},
         {"id": "2", "symbol": ["AAPL"], "text": "y"},
         {"id": "3", "symbol": [], "text": "z"},

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.lake.chain_elements import Merge, Plan
+from quorum.archive.lake.chain_elements import Merge, SegmentPlan
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import chain_folder, compactions_folder
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
@@ -31,7 +31,7 @@ crashing = pytest.mark.parametrize(
 
 def archive(store: FolderStore, records: list[KafkaRecord], end: int) -> None:
     """Archive the remaining records as a restarted archiver does, in segments of another size."""
-    chain = Chain(store, "ticks", 0)
+    chain = ManifestChain(store, "ticks", 0)
     at = chain.next() or 0
     while at < end:
         next_ = chain.plan(at, min(end, at + 7))
@@ -129,7 +129,7 @@ def test_compaction_skips_unfinished_hours(tmp_path: Path) -> None:
 
 def test_a_second_archiver_cannot_commit_conflicting_segments(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    first, second = Chain(store, "ticks", 0), Chain(store, "ticks", 0)
+    first, second = ManifestChain(store, "ticks", 0), ManifestChain(store, "ticks", 0)
     assert first.next() is second.next() is None
     start, next_, records = TICKS[0]
     first.plan(start, next_)
@@ -139,22 +139,22 @@ def test_a_second_archiver_cannot_commit_conflicting_segments(tmp_path: Path) ->
     with pytest.raises(StoreError, match="already exists; another archiver"):
         second.plan(start, 5)
     with pytest.raises(StoreError, match="contains a different segment; another archiver"):
-        Chain(store, "ticks", 0).commit(start, next_, records[1:])
+        ManifestChain(store, "ticks", 0).commit(start, next_, records[1:])
 
 
 def test_a_replaced_archiver_does_not_follow_a_late_plan_for_a_committed_segment(tmp_path: Path) -> None:
     store, (start, next_, _) = FolderStore(tmp_path), TICKS[0]
-    replaced = Chain(store, "ticks", 0)
+    replaced = ManifestChain(store, "ticks", 0)
     fill(store, "ticks", 0, TICKS[:1])
     # Another replaced archiver has died before it could withdraw this plan. Following it would overwrite the files.
-    assert store.create(f"{chain_folder('ticks', 0)}{start:020d}.plan", encode(Plan(next_ - 1)))
+    assert store.create(f"{chain_folder('ticks', 0)}{start:020d}.plan", encode(SegmentPlan(next_ - 1)))
     with pytest.raises(StoreError, match="already exists; another archiver"):
         replaced.plan(start, next_)
     assert not verify(store).faults
 
 
 def test_rejects_a_segment_after_a_gap_and_records_outside_it(tmp_path: Path) -> None:
-    chain = Chain(FolderStore(tmp_path), "ticks", 0)
+    chain = ManifestChain(FolderStore(tmp_path), "ticks", 0)
     chain.commit(0, 10, TICKS[0][2])
     with pytest.raises(ValueError, match="does not follow 10"):
         chain.commit(20, 30, TICKS[2][2])
@@ -164,10 +164,10 @@ def test_rejects_a_segment_after_a_gap_and_records_outside_it(tmp_path: Path) ->
 
 def test_a_segment_without_records_has_a_manifest_but_no_files(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    manifest = Chain(store, "ticks", 0).commit(5, 9, [])
+    manifest = ManifestChain(store, "ticks", 0).commit(5, 9, [])
     assert (manifest.rows, manifest.files) == (0, ())
     assert list(records_of(store, manifest)) == []
-    assert Chain(store, "ticks", 0).next() == 9
+    assert ManifestChain(store, "ticks", 0).next() == 9
 
 
 def test_a_missing_or_altered_newest_manifest_is_detected(tmp_path: Path) -> None:
@@ -177,10 +177,10 @@ def test_a_missing_or_altered_newest_manifest_is_detected(tmp_path: Path) -> Non
     data = store.get(newest) or b""
     store.put(newest, data.replace(b'"rows":9', b'"rows":8'))
     with pytest.raises(StoreError, match="does not match the head"):
-        Chain(store, "ticks", 0).next()
+        ManifestChain(store, "ticks", 0).next()
     store.delete(newest)
     with pytest.raises(StoreError, match="is missing, although the head names it"):
-        Chain(store, "ticks", 0).next()
+        ManifestChain(store, "ticks", 0).next()
 
 
 def test_a_slow_archiver_that_was_replaced_leaves_the_head_at_the_end(tmp_path: Path) -> None:
@@ -204,5 +204,5 @@ def test_the_next_archiver_repairs_a_head_that_was_set_back(tmp_path: Path) -> N
     fill(store, "ticks", 0, later)
     head.write_bytes(old)
     assert verify(store).faults
-    assert Chain(store, "ticks", 0).next() == 30
+    assert ManifestChain(store, "ticks", 0).next() == 30
     assert not verify(store).faults

@@ -19,7 +19,7 @@ from quorum.archive.lake.columns import form_of, kind_of, of_events
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.layout import raw_table, table_of
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.archive.lake.records import files_of, segments_of
 from quorum.archive.reader.files import tables
 from quorum.archive.reader.locate import find_files
@@ -55,7 +55,7 @@ def test_records_survive_the_lake_and_a_replay_reads_every_valid_event(topic: st
     @given(records(topic))
     def come_back(given_records: list[KafkaRecord]) -> None:
         store = store_in(tmp_path)
-        manifest = Chain(store, topic, 2).commit(100, 200, given_records)
+        manifest = ManifestChain(store, topic, 2).commit(100, 200, given_records)
         assert list(records_of(store, manifest)) == given_records
         assert manifest.content_sha256 == content_sha256(given_records)
         assert manifest.rows == len(given_records)
@@ -164,7 +164,7 @@ def test_a_canonical_tick_stores_no_raw_key_headers_or_value(tmp_path: Path) -> 
     )
     record = KafkaRecord(0, 1, 1, key_of(event), packed_headers(event), encode(event))
     store = store_in(tmp_path)
-    manifest = Chain(store, "ticks", 0).commit(0, 1, [record])
+    manifest = ManifestChain(store, "ticks", 0).commit(0, 1, [record])
     table = pq.read_table(Path(store.where) / manifest.files[0].name)
     assert [table[name].null_count for name in ("record_key", "headers", "value")] == [1, 1, 1]
     assert list(records_of(store, manifest)) == [record]
@@ -182,7 +182,7 @@ def test_only_noncanonical_records_store_their_raw_value(tmp_path: Path) -> None
     found[17] = replace(found[17], value=b"no event")
     found[4_500] = replace(found[4_500], value=(found[4_500].value or b"") + b" ")
     store = store_in(tmp_path)
-    manifest = Chain(store, "ticks", 0).commit(0, 5_000, found)
+    manifest = ManifestChain(store, "ticks", 0).commit(0, 5_000, found)
     assert [(file.name.rpartition("/")[2].split("-")[0], file.rows) for file in manifest.files] == [
         ("_refused", 1),
         ("trades", 4_999),

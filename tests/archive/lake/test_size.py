@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode
@@ -54,7 +54,7 @@ def test_recorded_ticks_take_less_than_a_tenth_of_their_json_size(
         for place, event in enumerate(events)
     ]
     store = FolderStore(tmp_path)
-    manifest = Chain(store, "ticks", 0).commit(0, len(records), records)
+    manifest = ManifestChain(store, "ticks", 0).commit(0, len(records), records)
     lines = sum(len(record.value or b"") + 1 for record in records)
     lake = sum(file.bytes for file in manifest.files)
     plain = sum(as_pyarrow_would(tmp_path / file.name) for file in manifest.files)

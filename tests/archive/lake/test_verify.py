@@ -16,7 +16,7 @@ import pytest
 from hypothesis import settings
 
 from quorum.archive.lake import compact as compaction
-from quorum.archive.lake.chain_elements import File, Head, file_of
+from quorum.archive.lake.chain_elements import ChainHead, File, file_of
 from quorum.archive.lake.chains import partitions_of, read_partition
 from quorum.archive.lake.columns import of_trades
 from quorum.archive.lake.compact import compact
@@ -216,7 +216,7 @@ def drop_newest(store: FolderStore) -> None:
         store.delete(file.name)
     folder = "manifests/ticks/0000/"
     store.delete(f"{folder}{links[-1].manifest.first:020d}.json")
-    store.put(f"{folder}head", encode(Head(f"{folder}{links[-2].manifest.first:020d}.json", links[-2].sha256)))
+    store.put(f"{folder}head", encode(ChainHead(f"{folder}{links[-2].manifest.first:020d}.json", links[-2].sha256)))
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import pytest
 from quorum.archive.processed.build import build
 from quorum.archive.sql.database import Database, lake_database, run_database
 from quorum.archive.sql.named_queries import QUERIES
-from quorum.connectors.store.protocol import FolderStore, Listed, Store
+from quorum.connectors.store.protocol import FolderStore, ListedObject, Store
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
 from tests.support.archive.processed.lakes import write_lake
 from tests.support.archive.processed.tables import EVENTS
@@ -41,7 +41,7 @@ class Bucket:
         self.read_keys: set[str] = set()
         self.bytes_read = 0
 
-    def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
+    def list(self, prefix: str, after: str = "") -> Iterator[ListedObject]:
         return self._inner.list(prefix, after)
 
     def read(self, key: str, start: int, size: int) -> bytes:

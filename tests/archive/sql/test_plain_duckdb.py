@@ -18,7 +18,7 @@ from quorum.archive.lake.records import records_in
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import decode, encode
-from quorum.streams.transports.embedded.parts import Row, parquet_of
+from quorum.streams.transports.embedded.parts import StoredEvent, parquet_of
 from tests.support.archive.lake.lakes import START_NS, fill, frame, kafka_record, tick
 
 ROOT, BTC = Path(__file__).parents[3], "BTC/USDT@binance"
@@ -46,7 +46,9 @@ def write_lake(store: FolderStore) -> None:
             )
     lines = [encode(replace(event, book="btc", seq=seq)) for seq, event in enumerate((filled, tick(1)), 2)]
     fill(store, "journal", 0, [(0, 1, [frame(0, 0)]), (1, 3, [replace(frame(2, 0), value=b"\n".join(lines))])])
-    store.put("journal/1.parquet", parquet_of(Row(n, "journal", START_NS, line) for n, line in enumerate(lines)))
+    store.put(
+        "journal/1.parquet", parquet_of(StoredEvent(n, "journal", START_NS, line) for n, line in enumerate(lines))
+    )
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.documents.embeddings import TITAN, _titan
-from quorum.connectors.documents.files import Stated, passages_of, read_documents
+from quorum.connectors.documents.files import DocumentFields, passages_of, read_documents
 from quorum.connectors.documents.library import Document, Library, library_of, undocumented
 from quorum.connectors.models.prompts import render
 from quorum.schemas.errors import QuorumError
@@ -24,8 +24,8 @@ from quorum.schemas.events.parts import PASSAGE_CHARS, Passage
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.rundir import RunDir
-from quorum.streams.transports.embedded.gateway import Gateway
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.agents.builders import BTC, ETH, at, bar, clock
 from tests.support.agents.scene import Scene, all_of, only
 from tests.support.cli.commands import quorum, refusal
@@ -61,7 +61,7 @@ def test_passages_lose_no_word_and_html_loses_its_markup(tmp_path: Path) -> None
     assert " ".join(passages_of(text)) == text.strip()
     assert max(map(len, passages_of(text))) <= PASSAGE_CHARS
     (page := tmp_path / "a.htm").write_text("<ix:header><b>x</b></ix:header><tr><td>R&amp;<i>D</i></td><td>7</td></tr>")
-    assert next(read_documents(page, Stated("2024-01-01", "A"))).passages == {1: "R&D 7"}
+    assert next(read_documents(page, DocumentFields("2024-01-01", "A"))).passages == {1: "R&D 7"}
 
 
 @pytest.mark.parametrize("before", [0, 136])
@@ -137,7 +137,7 @@ def test_live_on_the_embedded_log(tmp_path: Path, *, is_lost: bool) -> None:
         rig.trade(10)
         rig.send(NewsPublished(**rig.stamp(), key="BTC", source="wire", title="Bitcoin is mentioned at a conference"))
         rig.host.turn()
-        gateway = Gateway(rig.log, lambda: rig.now, [book])
+        gateway = EmbeddedGateway(rig.log, lambda: rig.now, [book])
         with closing(gateway.open()) as answering:
             gateway.answer(answering, rig.events(PassagesRequested))
             while answering.searching.open:
@@ -150,9 +150,13 @@ def test_live_on_the_embedded_log(tmp_path: Path, *, is_lost: bool) -> None:
 
 @pytest.mark.slow
 def test_titan_is_called_through_the_sdk(monkeypatch: pytest.MonkeyPatch) -> None:
-    def receive(request: Request) -> Response:
+    def receive(request: HttpRequest) -> HttpResponse:
         is_right = TITAN.partition(":")[0] in str(request) and '"inputText":"calm"' in str(request.body)
-        return Response(200, b'{"embedding": [0.6, 0.8]}') if is_right else Response(403, b'{"message": "no access"}')
+        return (
+            HttpResponse(200, b'{"embedding": [0.6, 0.8]}')
+            if is_right
+            else HttpResponse(403, b'{"message": "no access"}')
+        )
 
     with serve(receive) as url:
         aws = {"ENDPOINT_URL": url, "DEFAULT_REGION": "us-east-1", "ACCESS_KEY_ID": "a", "SECRET_ACCESS_KEY": "b"}

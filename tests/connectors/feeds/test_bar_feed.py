@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill.exchange_history import Venue
+from quorum.archive.backfill.exchange_history import ExchangeMarket
 from quorum.archive.backfill.run import backfill
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S
@@ -101,8 +101,8 @@ def test_a_download_keeps_and_names_a_close_outside_its_range(tmp_path: Path, mo
     venue = SettlingVenue(time=VirtualTime(610))
     request = request_for("binance", "bars", (START_S + 60) * 1000, (START_S + 301) * 1000)
     monkeypatch.setattr("time.time_ns", venue.time.now)
-    monkeypatch.setattr(Venue, "first_candle", lambda *_: asyncio.sleep(0))
-    outcome = asyncio.run(backfill(Venue(venue, "A"), FolderStore(tmp_path), request))
+    monkeypatch.setattr(ExchangeMarket, "first_candle", lambda *_: asyncio.sleep(0))
+    outcome = asyncio.run(backfill(ExchangeMarket(venue, "A"), FolderStore(tmp_path), request))
     assert outcome.widened
     assert not outcome.dropped
     assert outcome.widened.example.startswith(f"{request.instrument} on 2024-01-01T00:01:00Z: close ")
@@ -134,10 +134,10 @@ def test_a_download_leaves_an_unfinished_candle_to_the_next_one(
     venue = FaultyVenue(as_of=lambda _, at: at - 200, time=VirtualTime(700))
     request = request_for("binance", "bars", (START_S + 60) * 1000, (START_S + 601) * 1000)
     monkeypatch.setattr("time.time_ns", venue.time.now)
-    monkeypatch.setattr(Venue, "first_candle", lambda *_: asyncio.sleep(0))
-    assert asyncio.run(backfill(Venue(venue, "A"), FolderStore(tmp_path), request)).rows == 8
+    monkeypatch.setattr(ExchangeMarket, "first_candle", lambda *_: asyncio.sleep(0))
+    assert asyncio.run(backfill(ExchangeMarket(venue, "A"), FolderStore(tmp_path), request)).rows == 8
     venue.time.at = 900
-    assert asyncio.run(backfill(Venue(venue, "A"), FolderStore(tmp_path), request)).rows == 2
+    assert asyncio.run(backfill(ExchangeMarket(venue, "A"), FolderStore(tmp_path), request)).rows == 2
 
 
 def test_after_a_start_in_an_outage_the_missed_bar_precedes_the_first_quote() -> None:

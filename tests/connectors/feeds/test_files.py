@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.connectors.feeds.settings import FilesFeed
-from quorum.connectors.feeds.tail import MAX_LINE_BYTES, Tail, record_of
+from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, record_of
 from quorum.connectors.text_cleaning import content_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
@@ -99,7 +99,7 @@ def test_a_followed_row_yields_the_same_event_as_an_import(tmp_path: Path) -> No
     events = followed(path, count=3).events
     imported(
         text_file(tmp_path / "n.jsonl.gz", lines(*records).decode()),
-        Settings(kind="news", key="BTC", source="s", symbol="*"),
+        ImportSettings(kind="news", key="BTC", source="s", symbol="*"),
     )
     archived = rows(tmp_path / "archive", "news")
     for event, each in zip(events, archived, strict=True):
@@ -185,7 +185,7 @@ def test_a_truncated_or_rewritten_file_is_read_again_with_the_same_ids(tmp_path:
 def test_a_rewrite_between_two_blocks_is_not_mistaken_for_growth(tmp_path: Path) -> None:
     path = tmp_path / "news.jsonl"
     path.write_bytes(lines(row("c", 3)))
-    tail = Tail(path)
+    tail = FileTail(path)
     blocks = tail.blocks()
     assert len(next(blocks)) == 1
     path.write_bytes(lines(row("a", 1), row("b", 2), row("d", 4)))
@@ -282,7 +282,7 @@ def test_an_overlong_line_is_reported_and_skipped(tmp_path: Path) -> None:
 def test_an_unclosed_quote_does_not_swallow_the_rest_of_a_csv(tmp_path: Path) -> None:
     path = tmp_path / "news.csv"
     path.write_bytes(b'ts,title\n2024-01-02,"a\n' + b"2024-01-02,b\n" * 90_000)
-    tail = Tail(path)
+    tail = FileTail(path)
     found = [line for block in tail.blocks() for line in block]
     tail.close()
     assert found[1][1] == b'2024-01-02,"a'
@@ -325,7 +325,7 @@ def test_rows_are_read_once_however_the_file_grows(steps: list[int], is_csv: boo
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / ("n.csv" if is_csv else "n.jsonl")
         path.touch()
-        tail, found, at = Tail(path), [], 0
+        tail, found, at = FileTail(path), [], 0
         for step in [*steps, len(data)]:
             append(path, data[at : at + step])
             at += step

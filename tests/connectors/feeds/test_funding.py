@@ -58,7 +58,7 @@ def test_a_backfill_pages_resumes_and_counts_the_missing_rate(tmp_path: Path, mo
 def test_a_feed_publishes_each_rate_since_its_last_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exchange, "FUNDING_POLL_S", 0)
     monkeypatch.setattr(exchange, "make_venue", lambda *_: binance(answers=5))
-    feed = exchange.Exchange(
+    feed = exchange.CcxtFeed(
         "f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), publish=("funding",), backfill_s=1e6)
     )
     sink = RecordingSink(lambda: (TIMES[-1] + 9) * NS_PER_MS)

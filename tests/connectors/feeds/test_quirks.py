@@ -11,10 +11,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorum.archive.backfill.exchange_history import Venue, connect
+from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
 from quorum.archive.backfill.run import backfill
 from quorum.connectors.feeds.ccxt_exchange import make_venue, timeframe_within, together
-from quorum.connectors.feeds.exchange import Exchange
+from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.store.protocol import FolderStore
@@ -38,7 +38,7 @@ def client(exchange: str) -> Any:
 def published(venue: Any, since: Any = None, **settings: Any) -> RecordingSink:
     """Run a feed at 17:00 for a second, or until one of the venue's mocks has no answers left."""
     sink = RecordingSink(lambda: (MIDNIGHT + 17 * HOUR) * NS_PER_MS)
-    feed = Exchange("f", ExchangeFeed(exchange=venue.id, symbols=(SYMBOL,), **settings))
+    feed = CcxtFeed("f", ExchangeFeed(exchange=venue.id, symbols=(SYMBOL,), **settings))
     with suppress(StopAsyncIteration):
         VirtualTime(0).run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, since or {})), 1)
     return sink
@@ -92,7 +92,7 @@ def test_no_rate_is_lost_where_a_page_has_the_newest_of_its_span(exchange: str, 
         return {"result": {"list": [{"symbol": "BTCUSDT", "fundingRateTimestamp": at} for at in page]}}
 
     venue.publicGetPublicFundingRateHistory, venue.publicGetV5MarketFundingHistory = okx, bybit
-    assert [at for at, _ in asyncio.run(Venue(venue, SYMBOL).funding(MIDNIGHT, times[-1] + 1))] == times
+    assert [at for at, _ in asyncio.run(ExchangeMarket(venue, SYMBOL).funding(MIDNIGHT, times[-1] + 1))] == times
 
 
 @pytest.mark.parametrize("exchange", ["okx", "blofin", "htx"])
@@ -112,7 +112,7 @@ def test_downloaded_days_of_htx_begin_at_midnight_utc() -> None:
 
     venue = client("htx")
     venue.fetch_ohlcv = candles
-    days = asyncio.run(Venue(venue, SYMBOL).candles("1d", MIDNIGHT, MIDNIGHT + 48 * HOUR, 24 * HOUR))
+    days = asyncio.run(ExchangeMarket(venue, SYMBOL).candles("1d", MIDNIGHT, MIDNIGHT + 48 * HOUR, 24 * HOUR))
     assert days == [[MIDNIGHT, 0, 20, 0, 20, 6], [MIDNIGHT + 24 * HOUR, 24, 44, 24, 44, 6]]
 
 
@@ -130,7 +130,7 @@ def test_missing_rates_are_counted_by_the_interval_of_their_time(tmp_path: Path,
     venue, request = client("binance"), request_for("binance", "funding", MIDNIGHT, MIDNIGHT + 48 * HOUR)
     rates = [{"timestamp": MIDNIGHT + hour * HOUR + hour % 3, "fundingRate": 0.0} for hour in hours]
     venue.fetch_funding_rate_history = AsyncMock(return_value=rates)
-    gaps = asyncio.run(backfill(Venue(venue, SYMBOL), FolderStore(tmp_path), request)).gaps
+    gaps = asyncio.run(backfill(ExchangeMarket(venue, SYMBOL), FolderStore(tmp_path), request)).gaps
     assert gaps
     assert gaps.missing == missing
 
@@ -145,7 +145,7 @@ def polled(monkeypatch: pytest.MonkeyPatch, hours: range, **settings: Any) -> tu
 
     sink, venue.fetch_ohlcv = RecordingSink(time.now), candles
     monkeypatch.setattr(sink, "heartbeat", lambda: beats.append(time.now() // NS_PER_MS))
-    feed = Exchange("f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), **settings))
+    feed = CcxtFeed("f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), **settings))
     time.run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, {})), hours.stop * 3_600)
     return sink.events, beats
 
@@ -187,7 +187,7 @@ def test_numbers_that_binances_futures_skip_within_a_page_are_not_missing(
 def test_the_past_of_a_perpetual_at_htx_is_requested_without_the_size_that_overrides_its_span() -> None:
     venue = client("htx")
     venue.fetch = AsyncMock(return_value={"data": []})
-    asyncio.run(Venue(venue, SYMBOL).candles("1h", MIDNIGHT, MIDNIGHT + HOUR, HOUR))
+    asyncio.run(ExchangeMarket(venue, SYMBOL).candles("1h", MIDNIGHT, MIDNIGHT + HOUR, HOUR))
     assert f"from={MIDNIGHT // 1000}" in (url := venue.fetch.call_args.args[0])
     assert "size=" not in url
 
@@ -198,5 +198,5 @@ def test_downloaded_bars_of_several_days_are_the_venues_own_as_in_its_feed() -> 
 
     venue = client("binanceusdm")
     venue.fetch_ohlcv = candles
-    found = asyncio.run(Venue(venue, SYMBOL).candles("3d", 0, 144 * HOUR, 72 * HOUR))
+    found = asyncio.run(ExchangeMarket(venue, SYMBOL).candles("3d", 0, 144 * HOUR, 72 * HOUR))
     assert [each[0] for each in found] == [24 * HOUR, 96 * HOUR]

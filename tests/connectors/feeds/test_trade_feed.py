@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.feeds.bar_feed import Bars
+from quorum.connectors.feeds.bar_feed import BarPublisher
 from quorum.connectors.feeds.ccxt_exchange import Traits, candles_per_page
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Newest, Stream
@@ -216,8 +216,8 @@ def test_lost_duplicate_and_reordered_trades_are_emitted_once_in_order(
     assert collector.refused == []
 
 
-def bars_of(venue: Venue, collector: Collector, last: int | None = None) -> Bars:
-    bars = Bars(venue, "BTC/USDT", KEY, collector.sink, collector.watch, "1m")
+def bars_of(venue: Venue, collector: Collector, last: int | None = None) -> BarPublisher:
+    bars = BarPublisher(venue, "BTC/USDT", KEY, collector.sink, collector.watch, "1m")
     if last is not None:
         opened = (T0_MS + last * MIN_MS) * NS_PER_MS
         bars.resume(Newest(opened + NS_PER_MIN, f"{KEY}/bar60/{opened}"), 3_600 * NS_PER_S)
@@ -282,7 +282,7 @@ def test_bars_resume_after_a_lull_longer_than_a_page_of_coinbase(quiet: int) -> 
     venue, collector = ccxt.async_support.coinbase(), Collector(T0_MS)
     venue.set_markets([{"id": "A-USD", "symbol": "A/USD", "base": "A", "quote": "USD", "type": "spot", "spot": True}])
     venue.v3PublicGetBrokerageMarketProductsProductIdCandles = answer
-    bars = Bars(venue, "A/USD", KEY, collector.sink, collector.watch, "1m", candles_per_page(venue, "A/USD"))
+    bars = BarPublisher(venue, "A/USD", KEY, collector.sink, collector.watch, "1m", candles_per_page(venue, "A/USD"))
     bars.resume(Newest(collector.at_ns, ""), 0)
     collector.at_ns += (quiet + 2) * NS_PER_MIN + 30 * NS_PER_S
     asyncio.run(bars.repair())

@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.feeds.settings import WebhookFeed
-from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, Webhook, sign
+from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, WebhookServer, sign
 from quorum.connectors.text_cleaning import address_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import encode
@@ -42,8 +42,8 @@ ALL: dict[str, Any] = {"publish": ("news", "tweets", "trades"), "instruments": (
 """Settings of a webhook that accepts more than news."""
 
 
-def webhook(**settings: Any) -> Webhook:
-    return Webhook("hook", WebhookFeed(**dict[str, Any]({"keys": KEYS, "port": 0} | settings)))
+def webhook(**settings: Any) -> WebhookServer:
+    return WebhookServer("hook", WebhookFeed(**dict[str, Any]({"keys": KEYS, "port": 0} | settings)))
 
 
 def signed(body: bytes, *, secret: str = SECRET, at: float = 0) -> dict[str, str]:

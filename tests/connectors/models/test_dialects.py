@@ -12,7 +12,7 @@ import pytest
 
 from quorum.connectors.models import client, provider_of
 from quorum.connectors.models.answers import FORM, grammar_schema, strict_schema
-from quorum.connectors.models.chat import Chat, Function, Invocation, Message, Offer, ToolCall
+from quorum.connectors.models.chat import Chat, Function, Invocation, Message, OfferedTool, ToolCall
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import CallError, parameters_sha256, quotable
 from quorum.connectors.voters.protocol import Failure, Opinion
@@ -377,8 +377,8 @@ COUNTS = {
 def test_a_reply_to_a_cut_prompt_is_paid_but_is_no_answer(case: str, server: Server) -> None:
     text, response, is_cut = COUNTS[case]
     model, until = desk_of(server, response).model_client, time.monotonic() + PATIENCE_S
-    answer = model.vote(question(), Rendered("Vote.", text), until, client.Step())
-    call = model.chat(question(), Chat(model="m", messages=[Message("user", text)]), client.Step(), 1, until)
+    answer = model.vote(question(), Rendered("Vote.", text), until, client.CallPosition())
+    call = model.chat(question(), Chat(model="m", messages=[Message("user", text)]), client.CallPosition(), 1, until)
     assert isinstance(answer.said, Failure) == isinstance(call.result, CallError) == is_cut
     if isinstance(answer.said, Failure):
         assert (answer.said.reason, answer.cost_usd) == ("unavailable", Decimal("0.00305"))
@@ -416,10 +416,10 @@ def test_thinking_is_turned_off_only_where_functions_demand_it(
     effort: str | None, server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
     refusal = refuses("To use function tools, use /v1/responses or set reasoning_effort to 'none'.")
-    desk, tools = desk_of(server, refusal, VOTES, reasoning_effort=effort), [Offer(Function("news"))]
+    desk, tools = desk_of(server, refusal, VOTES, reasoning_effort=effort), [OfferedTool(Function("news"))]
     for offered in (tools, tools, None):
         chat = Chat(model="m", messages=[Message("user", "Well?")], tools=offered)
-        desk.model_client.chat(question(), chat, client.Step(), 1, time.monotonic() + PATIENCE_S)
+        desk.model_client.chat(question(), chat, client.CallPosition(), 1, time.monotonic() + PATIENCE_S)
     assert votes(desk)
     assert [each.body.get("reasoning_effort") for each in server.requests] == [effort, "none", effort, effort]
     assert "refuses its setting reasoning_effort" in caplog.text
@@ -493,7 +493,9 @@ def test_a_server_that_wants_its_thinking_back_gets_a_placeholder(
     called = Message("assistant", tool_calls=[ToolCall("a", Invocation("news", "{}"))])
     turns = [Message("assistant", "Hello."), Message("user", "Well?"), called, Message("tool", "[]", tool_call_id="a")]
     model, until = desk_of(server, refuses(complaint)).model_client, time.monotonic() + PATIENCE_S
-    errors = [model.chat(question(), Chat(model="m", messages=turns), client.Step(), n, until).result for n in (1, 2)]
+    errors = [
+        model.chat(question(), Chat(model="m", messages=turns), client.CallPosition(), n, until).result for n in (1, 2)
+    ]
     assert [isinstance(each, CallError) and each.is_reworded for each in errors] == [True, False]
     first, last = (each.body["messages"] for each in server.requests)
     assert "_content" not in str(first)

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorum.connectors.models import client, transport
-from quorum.connectors.models.chat import Chat, Function, Invocation, Message, Offer, ToolCall
+from quorum.connectors.models.chat import Chat, Function, Invocation, Message, OfferedTool, ToolCall
 from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.schemas.errors import BookError
 from tests.support.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
@@ -169,14 +169,14 @@ def test_a_dialect_is_learned_once_and_for_free(wire: Wire, complaint: str, fiel
 
 
 @pytest.mark.parametrize("wire", [*THROUGH_LIBRARY, *STREAMS], ids=label_of)
-@pytest.mark.parametrize("choice", [None, "required", Offer(Function("news"))])
+@pytest.mark.parametrize("choice", [None, "required", OfferedTool(Function("news"))])
 def test_a_conversation_is_sent_with_its_tools_and_results(wire: Wire, choice: Any, server: Server) -> None:
     server.plays([wire.votes(text="Done.")])
     called = Message("assistant", tool_calls=[ToolCall("a", Invocation("news", '{"about": "chips"}'))])
     turns = [Message("system", "Be brief."), Message("user", "Well?"), called, Message("tool", "Calm.", None, "a")]
-    chat = Chat(model="m", messages=turns, tools=[Offer(Function("news", "Finds texts."))], tool_choice=choice)
+    chat = Chat(model="m", messages=turns, tools=[OfferedTool(Function("news", "Finds texts."))], tool_choice=choice)
     model = Desk(settings_of(wire, server)).model_client
-    call = model.chat(question(), chat, client.Step(), 1, time.monotonic() + PATIENCE_S)
+    call = model.chat(question(), chat, client.CallPosition(), 1, time.monotonic() + PATIENCE_S)
     assert (call.result, call.reply.text, call.cost_usd) == (None, '{"content":"Done."}', USED_USD)
     [request] = server.requests
     assert all(each in str(request.body) for each in ("Be brief.", "Well?", "chips", "Calm.", "Finds texts."))

@@ -55,7 +55,9 @@ def test_no_question_or_conversation_calls_during_a_wait(monkeypatch: pytest.Mon
     desk = Desk(SETTINGS, stub)
     held = Failure(reason="unavailable", detail="the provider limits the rate of calls (HTTP 429); calls wait for 40 s")
     assert [desk.ask(30).said, desk.ask(41).said] == [held, held]
-    call = desk.model_client.chat(question(), Chat(model="m", messages=[Message("user", "?")]), client.Step(), 1, 30)
+    call = desk.model_client.chat(
+        question(), Chat(model="m", messages=[Message("user", "?")]), client.CallPosition(), 1, 30
+    )
     assert (str(call.result), len(stub.corrections), slept_s) == (held.detail, 1, [])
     assert isinstance(desk.ask(600).said, Opinion)
     assert slept_s == [40]

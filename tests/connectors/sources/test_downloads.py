@@ -9,7 +9,7 @@ import pytest
 from quorum.archive.instruments.catalog import read_catalog
 from quorum.connectors.external_data import utc
 from quorum.connectors.sources.edgar import Company
-from quorum.connectors.sources.service import STAND_IN, Service
+from quorum.connectors.sources.service import STAND_IN, PacedSession
 from quorum.connectors.store.protocol import FolderStore
 from quorum.display.formats import parse_iso
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -122,7 +122,7 @@ def test_all_sessions_share_a_pace(services: Services, monkeypatch: pytest.Monke
     monkeypatch.delenv(STAND_IN)
     services.intercept = lambda _: Reply("{}")
     for _ in range(3):
-        Service("slow", 5.5).get(services.environment[STAND_IN])
+        PacedSession("slow", 5.5).get(services.environment[STAND_IN])
     assert waits == [5.5, 5.5]
 
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from quorum.connectors.external_data import utc
 from quorum.connectors.sources.edgar import Company, Edgar
 from quorum.connectors.sources.fred import Fred
-from quorum.connectors.sources.news import Subject, open_news
+from quorum.connectors.sources.news import NewsSubject, open_news
 from quorum.connectors.sources.service import NEW_YORK, ns_on, time_at
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError
@@ -35,14 +35,14 @@ def test_alpaca(services: Services) -> None:
     source = recorded("alpacahq/alpaca-py", "tests/data/test_historical_news_data.py")
     pages = iter(re.findall(r'text="""(.*?)"""', source, re.DOTALL)[:1])
     services.intercept = lambda _: Reply(next(pages, '{"news": []}'))
-    (event,) = open_news("alpaca", Subject("AAPL")).fetch(*ALWAYS).events
+    (event,) = open_news("alpaca", NewsSubject("AAPL")).fetch(*ALWAYS).events
     assert (event.id, utc(event.observed_at), event.text) == ("alpaca-40432158", "2024-08-18T20:15:44Z", "summary")
     assert "page_token=MTczMDk3" in services.requests[1]
 
 
 def test_finnhub_cuts_a_response_below_250(services: Services) -> None:
     serve(services, "", body := recorded("kxuff/stock_bigdata", "finnhub_news.json"))
-    found = open_news("finnhub", Subject("AAPL")).fetch(ns_on(date(2026, 4, 1)), ns_on(date(2026, 4, 18)))
+    found = open_news("finnhub", NewsSubject("AAPL")).fetch(ns_on(date(2026, 4, 1)), ns_on(date(2026, 4, 18)))
     assert len(found.events) == len(json.loads(body)) == 249
     assert found.capped
     for event in found.events:
@@ -54,13 +54,13 @@ def test_finnhubs_reports_on_the_close_come_after_it(services: Services, shared_
     closing = [x for x in news if x["source"] == "MarketWatch" and "on strong trading day" in x["title"]]
     assert {x["ts"][11:13] for x in closing} == {"16"}
     services.articles = [Article(x["ts"], x["title"], source=x["source"]) for x in closing]
-    events = open_news("finnhub", Subject("V")).fetch(*ALWAYS).events
+    events = open_news("finnhub", NewsSubject("V")).fetch(*ALWAYS).events
     assert [time_at(each.observed_at, NEW_YORK).hour for each in events] == [16] * len(closing)
 
 
 def test_gdelt(services: Services) -> None:
     serve(services, "", body := recorded("slnparadise2018-inov/GMBTradeFlaskAPI", "gdelt_response.json"))
-    source, pages = open_news("gdelt", Subject("PORT", "Chabahar")), iter([Reply(body)])
+    source, pages = open_news("gdelt", NewsSubject("PORT", "Chabahar")), iter([Reply(body)])
     with pytest.raises(FeedError, match="before the requested time"):  # the same full page, again and again
         source.fetch(*ALWAYS)
     services.intercept = lambda _: next(pages, None)

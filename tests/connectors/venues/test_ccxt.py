@@ -19,7 +19,7 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
-from quorum.testkit.venue.server import Response
+from quorum.testkit.venue.server import HttpResponse
 from tests.support.agents.executor.case import buy
 from tests.support.agents.executor.invariants import check_agreement
 from tests.support.agents.executor.world import World
@@ -57,11 +57,11 @@ def test_refusals_are_told_apart_and_only_open_orders_are_duplicates(rig: Rig) -
 @spot
 def test_unclear_answers_are_never_refusals(rig: Rig) -> None:
     for response in (
-        Response(500, {"code": -2010, "msg": "?"}),
-        Response(400, {"code": -1007, "msg": "?"}),
-        Response(200, {"code": -77777, "msg": "?"}),
-        Response(200, msgspec.Raw(b"<html>")),
-        Response(200, {}),
+        HttpResponse(500, {"code": -2010, "msg": "?"}),
+        HttpResponse(400, {"code": -1007, "msg": "?"}),
+        HttpResponse(200, {"code": -77777, "msg": "?"}),
+        HttpResponse(200, msgspec.Raw(b"<html>")),
+        HttpResponse(200, {}),
     ):
         rig.dialect.answer = Mock(return_value=response)
         with pytest.raises(VenueError):
@@ -92,7 +92,7 @@ def test_a_position_keeps_its_stop_while_the_key_is_rejected_and_is_closed_with_
 
 @spot
 def test_errors_contain_no_key_and_no_signature(rig: Rig) -> None:
-    for response in (None, Response(401, {"code": -2014, "msg": f"bad key {rig.dialect.key}"})):
+    for response in (None, HttpResponse(401, {"code": -2014, "msg": f"bad key {rig.dialect.key}"})):
         rig.dialect.answer = Mock(return_value=response)
         with pytest.raises(VenueError) as raised:
             rig.venue.holdings()

@@ -28,7 +28,7 @@ from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
-from quorum.testkit.venue.server import Response, Row
+from quorum.testkit.venue.server import HttpResponse, Row
 from tests.support.clones import recorded, recorded_by_ccxt
 from tests.support.connectors.venues.rigs import RIGS
 
@@ -271,7 +271,7 @@ def test_an_answer_is_read(opened: Open, name: str, where: str, symbol: str, cal
     answer = answer["body"] if where.startswith("demo:") else answer
     venue, key, now = rig.venue, rig.instrument, rig.engine.now()
     last_page = {"retCode": 0, "result": {"list": []}}
-    rig.dialect.answer = lambda request: Response(200, last_page if "cursor" in request.params else answer)
+    rig.dialect.answer = lambda request: HttpResponse(200, last_page if "cursor" in request.params else answer)
     venue._listings[key] |= {"id": symbol, "baseName": symbol} if symbol else {}
     if call == "position":
         venue._balances = lambda: ({}, {})
@@ -467,7 +467,7 @@ def test_hyperliquids_order_has_the_signature_that_its_sdk_expects(opened: Open)
 
 
 def outcome(rig: Any, status: int, answer: object) -> str:
-    rig.dialect.answer = Mock(return_value=Response(status, answer))
+    rig.dialect.answer = Mock(return_value=HttpResponse(status, answer))
     rig.venue._skew_ms = 0
     try:
         result = rig.venue.place([rig.order("sell", stop=4900, reduce_only=True)])

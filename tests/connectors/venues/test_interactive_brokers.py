@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.faults import Faults
-from quorum.testkit.venue.tws import TYPES, Gateway
+from quorum.testkit.venue.tws import TYPES, IbGateway
 from tests.support.agents.executor.world import World
 from tests.support.connectors.venues.rig import FUTURE, STOCK, Rig, engine_of, ib_rig
 
@@ -32,11 +32,11 @@ def test_a_message_that_is_not_understood_is_quoted_and_blocks_no_stop(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listed = rig.dialect._open_orders
-    rig.dialect._open_orders = lambda client: [[5, "garbled", Gateway.key], *listed(client)]
+    rig.dialect._open_orders = lambda client: [[5, "garbled", IbGateway.key], *listed(client)]
     rig.place(rig.order("sell", stop=4900))
     with pytest.raises(UnreadableError, match="garbled") as raised:
         rig.venue.open_orders(rig.instrument)
-    assert Gateway.key not in str(raised.value)
+    assert IbGateway.key not in str(raised.value)
     del rig.dialect._open_orders
     monkeypatch.setattr("quorum.testkit.venue.tws._status", lambda _: "Hibernating")
     with pytest.raises(UnreadableError, match="Hibernating"):
@@ -61,7 +61,7 @@ def test_an_unreadable_execution_is_quoted_and_hides_no_other(rig: Rig, is_decod
     with pytest.raises(UnreadableError, match="odd") as raised:
         rig.venue.trades(rig.instrument, 0)
     assert vars(raised.value)["trades"] == readable
-    assert Gateway.key not in str(raised.value)
+    assert IbGateway.key not in str(raised.value)
 
 
 @pytest.mark.parametrize("garbled", ["PreSubmitted", Decimal(4900)])
@@ -161,7 +161,7 @@ def test_a_lone_account_is_adopted_only_if_it_is_paper(monkeypatch: pytest.Monke
         monkeypatch.setattr(Client, "getAccounts", lambda _: ["U1234567"])
         with pytest.raises(VenueError, match="logged in to U1234567; set QUORUM_VENUE_IB_KEY"):
             rig.venue.access()
-        monkeypatch.setattr(Client, "getAccounts", lambda _: [Gateway.key])
+        monkeypatch.setattr(Client, "getAccounts", lambda _: [IbGateway.key])
         assert not rig.venue.access().problems
 
 
@@ -179,15 +179,15 @@ def test_shares_can_be_sold_short_but_not_post_only() -> None:
 def test_another_program_can_trade_through_plain_ib_async() -> None:
     async def trade(port: int) -> list[float]:
         ib, spy = IB(), Stock("SPY", "SMART", "USD")
-        await ib.connectAsync(port=port, timeout=120, account=Gateway.key, raiseSyncErrors=True)
+        await ib.connectAsync(port=port, timeout=120, account=IbGateway.key, raiseSyncErrors=True)
         await ib.qualifyContractsAsync(spy)
-        ib.placeOrder(spy, LimitOrder("BUY", 3, 5001, account=Gateway.key))
+        ib.placeOrder(spy, LimitOrder("BUY", 3, 5001, account=IbGateway.key))
         fills = await ib.reqExecutionsAsync()
         ib.disconnect()
         return [each.execution.shares for each in fills]
 
     engine = engine_of(STOCK)
-    with Gateway(engine, Faults(engine)).serve() as url:
+    with IbGateway(engine, Faults(engine)).serve() as url:
         assert asyncio.run(trade(int(url.rpartition(":")[2]))) == [3]
 
 

@@ -12,7 +12,7 @@ import pytest
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
-from quorum.testkit.venue.server import Response
+from quorum.testkit.venue.server import HttpResponse
 from tests.support.agents.executor.case import buy
 from tests.support.agents.executor.invariants import check_agreement
 from tests.support.agents.executor.world import World
@@ -131,7 +131,7 @@ def test_coinbase_returns_the_first_order_for_an_id_and_its_stops_can_be_jumped(
 def test_a_failure_without_a_reason_is_not_a_refusal(name: str, body: object) -> None:
     with RIGS[name]() as rig:
         rig.venue.markets()
-        rig.dialect.answer = lambda _: Response(200, body)
+        rig.dialect.answer = lambda _: HttpResponse(200, body)
         with pytest.raises(VenueError):
             rig.venue.place([rig.order(limit=4900)])
 
@@ -159,5 +159,5 @@ def test_coins_in_krakens_rewards_cover_the_position_and_staked_ones_do_not() ->
 def test_a_restricted_market_at_kraken_is_busy(mode: str) -> None:
     with RIGS["kraken"]() as rig:
         rig.venue.markets()
-        rig.dialect.answer = lambda _: Response(200, {"error": [f"EService:Market in {mode} mode"]})
+        rig.dialect.answer = lambda _: HttpResponse(200, {"error": [f"EService:Market in {mode} mode"]})
         assert rig.refusal(rig.order("sell")) == "busy"

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.faults import Call
-from quorum.testkit.venue.server import Response
+from quorum.testkit.venue.server import HttpResponse
 from tests.support.agents.executor.case import buy
 from tests.support.agents.executor.invariants import check_agreement, is_protected
 from tests.support.agents.executor.world import World
@@ -42,7 +42,7 @@ UNKNOWN = [
 def test_the_position_outlasts_the_error(name: str, status: int, answer: object) -> None:
     def run(call: Call, action: Callable[[], object]) -> object:
         if call == "place" and rig.engine.position(rig.instrument):
-            return Response(status, answer)
+            return HttpResponse(status, answer)
         return usual(call, action)
 
     with RIGS[name]() as rig:

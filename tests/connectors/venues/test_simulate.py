@@ -17,7 +17,7 @@ import yaml
 
 from quorum.cli.venue.simulate import simulate
 from quorum.connectors.feeds.ccxt_exchange import candles_between, make_venue
-from quorum.connectors.feeds.exchange import Exchange
+from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.base import NS_PER_MIN
@@ -25,7 +25,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.testkit.venue.faults import FAULTS
-from quorum.testkit.venue.server import Request, serve
+from quorum.testkit.venue.server import HttpRequest, serve
 from quorum.testkit.venue.simulation import DIALECTS, Simulation
 from tests.support.architecture.tree import ROOT
 from tests.support.connectors.venues.rig import Clock
@@ -37,7 +37,7 @@ DEFAULT_URL = "http://127.0.0.1:8700"
 
 
 def control(simulation: Simulation, path: str, **body: Any) -> Any:
-    response = simulation.answer(Request("POST" if body else "GET", f"/control/{path}", "", {}, json.dumps(body)))
+    response = simulation.answer(HttpRequest("POST" if body else "GET", f"/control/{path}", "", {}, json.dumps(body)))
     assert response is not None
     return msgspec.to_builtins(response.body)
 
@@ -71,7 +71,7 @@ def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
     clock = Clock()
     simulation, until = simulation_of("binance", clock), clock.now + 3 * NS_PER_MIN
 
-    def answer(request: Request) -> Any:
+    def answer(request: HttpRequest) -> Any:
         if request.path.endswith("klines") and clock.now < until:  # quotes wait until the bars have caught up
             clock.now += NS_PER_MIN
             simulation.step(60)
@@ -81,7 +81,7 @@ def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
         feeds = yaml.safe_load((ROOT / "examples/venue/feeds.yaml").read_text("utf-8").replace(DEFAULT_URL, url))
         changes = {"publish": ["trades", "quotes", "bars"], "poll_s": 0.05}
         settings = msgspec.convert(feeds["feeds"]["sim"] | changes, ExchangeFeed)
-        listener = Listener(Exchange("local", settings))
+        listener = Listener(CcxtFeed("local", settings))
         listener.sink._now = clock
         async with listener.running() as task:
             await listener.until(lambda: set(map(type, listener.events)) >= set(MARKET_EVENTS), task, "every kind")

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from quorum.schemas.errors import UnreadableError
-from quorum.testkit.venue.server import Request, Response
+from quorum.testkit.venue.server import HttpRequest, HttpResponse
 from tests.support.connectors.venues.rigs import RIGS
 
 
@@ -19,9 +19,9 @@ from tests.support.connectors.venues.rigs import RIGS
     [("binance", "PENDING_NEW"), ("binanceusdm", "NEW"), ("kraken", "pending"), ("coinbase", "CANCEL_QUEUED")],
 )
 def test_only_a_known_status_is_open(name: str, status: str) -> None:
-    def changed(request: Request) -> Response:
+    def changed(request: HttpRequest) -> HttpResponse:
         text = msgspec.json.encode(answer(request).body).decode()
-        return Response(200, msgspec.Raw(re.sub(r'"status":"\w+"', f'"status":"{status}"', text)))
+        return HttpResponse(200, msgspec.Raw(re.sub(r'"status":"\w+"', f'"status":"{status}"', text)))
 
     rig: Any
     with RIGS[name]() as rig:

@@ -23,7 +23,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.testkit.venue.dialects import Hyperliquid
-from quorum.testkit.venue.server import Response, ResponseError
+from quorum.testkit.venue.server import HttpResponse, ResponseError
 from tests.support.agents.executor.case import buy, close
 from tests.support.agents.executor.invariants import check_agreement, is_protected, owned
 from tests.support.agents.executor.world import World
@@ -62,7 +62,7 @@ def test_the_list_says_what_is_unverified() -> None:
 def test_an_answer_of_another_shape_is_never_read_as_nothing(name: str) -> None:
     with RIGS[name]() as rig:
         rig.venue.markets()
-        rig.dialect.answer = Mock(return_value=Response(200, {"retCode": 0, "code": "0", "v6": rig.dialect.secret}))
+        rig.dialect.answer = Mock(return_value=HttpResponse(200, {"retCode": 0, "code": "0", "v6": rig.dialect.secret}))
         key, order = rig.instrument, rig.order(limit=4000)
         calls: Any = {"find": [order], "place": [[order]], "open_orders": [key], "trades": [key, 0], "holdings": []}
         for call, arguments in calls.items():
@@ -138,7 +138,7 @@ def test_an_order_that_bybit_is_still_processing_is_not_refused() -> None:
     with RIGS["bybit-spot"]() as rig:
         rig.venue.markets()
         answer = {"retCode": 170035, "retMsg": "Submitted to the system for processing!"}
-        rig.dialect.answer = Mock(return_value=Response(200, answer))
+        rig.dialect.answer = Mock(return_value=HttpResponse(200, answer))
         with pytest.raises(VenueError, match="170035"):
             rig.venue.place([rig.order()])
 
@@ -148,7 +148,7 @@ def test_neither_an_alert_nor_a_recording_identifies_the_account(field: str) -> 
     with RIGS["alpaca"]() as rig:
         rig.venue.markets()
         vars(rig.venue)["_client"].note = note = Mock()
-        rig.dialect.answer = Mock(return_value=Response(200, [{field: "PA4711"}]))
+        rig.dialect.answer = Mock(return_value=HttpResponse(200, [{field: "PA4711"}]))
         for call in (rig.venue.holdings, lambda: rig.venue.open_orders(rig.instrument)):
             with pytest.raises(UnreadableError, match=field) as raised:
                 call()
@@ -182,8 +182,10 @@ def test_an_unmatched_order_at_hyperliquid_expires_and_is_not_refused(is_listed:
         error = {"error": "Order could not immediately match against any resting orders. asset=0"}
         row = {"coin": "BTC", "oid": 7, "cloid": f"0x{order.id}", "side": "A", "origSz": "2", "sz": "2"}
         found: Any = {"status": "order", "order": {"order": row, "status": "iocCancelRejected"}}
-        placed = Response(200, {"status": "ok", "response": {"data": {"statuses": [error]}}})
-        rig.dialect.answer = Mock(side_effect=[placed, Response(200, found if is_listed else {"status": "unknownOid"})])
+        placed = HttpResponse(200, {"status": "ok", "response": {"data": {"statuses": [error]}}})
+        rig.dialect.answer = Mock(
+            side_effect=[placed, HttpResponse(200, found if is_listed else {"status": "unknownOid"})]
+        )
         report = rig.place(order)
         assert (report.status, report.filled, report.venue_order) == ("expired", Decimal(0), "7" * is_listed)
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.ledger.margin import Holding, liquidation_price
+from quorum.ledger.margin import MarkedPosition, liquidation_price
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
@@ -198,10 +198,10 @@ def in_any_order(
 def test_a_cross_position_counts_other_cross_positions_but_neither_isolated_gains_nor_spot() -> None:
     cross, ten, cost = replace(PERP, margin_mode="cross"), Decimal(10), Decimal(1000)
     holdings = [
-        Holding(cross, ten, cost, Decimal(100)),
-        Holding(cross, -ten, -cost, Decimal(110)),  # has lost 100, and needs 11
-        Holding(PERP, ten, cost, Decimal(500)),  # locks 100
-        Holding(Instrument(id="S@x"), ten, cost, Decimal(500)),  # took 1,000
+        MarkedPosition(cross, ten, cost, Decimal(100)),
+        MarkedPosition(cross, -ten, -cost, Decimal(110)),  # has lost 100, and needs 11
+        MarkedPosition(PERP, ten, cost, Decimal(500)),  # locks 100
+        MarkedPosition(Instrument(id="S@x"), ten, cost, Decimal(500)),  # took 1,000
     ]
     # Of a deposit of 1,419, that leaves 208, and 208 + 10 (P - 100) = 0.1 P at 80.
     assert liquidation_price(holdings[0], Decimal(1419 - 2000), holdings) == 80

@@ -6,19 +6,19 @@ import numpy as np
 import pytest
 
 from quorum.reports.luck import selection, sharpe
-from quorum.reports.luck.sharpe import Record
+from quorum.reports.luck.sharpe import ReturnStatistics
 from quorum.reports.measures.bootstrap import resampled_means, stationary_indices, sum_interval
 
 NOISE = np.random.default_rng(1).standard_normal((400, 40))
 
 
 def test_probabilistic_sharpe_ratio() -> None:
-    assert round(sharpe.probabilistic_sharpe(Record(0.458, 24)), 3) == 0.982
-    assert round(sharpe.probabilistic_sharpe(Record(0.458, 24, -2.448, 10.164)), 3) == 0.913
+    assert round(sharpe.probabilistic_sharpe(ReturnStatistics(0.458, 24)), 3) == 0.982
+    assert round(sharpe.probabilistic_sharpe(ReturnStatistics(0.458, 24, -2.448, 10.164)), 3) == 0.913
 
 
 def test_deflated_sharpe_ratio() -> None:
-    record, variance = Record(2.5 / sqrt(250), 1250, -3, 10), 0.5 / 250
+    record, variance = ReturnStatistics(2.5 / sqrt(250), 1250, -3, 10), 0.5 / 250
     assert round(sqrt(variance) * sharpe.expected_maximum(100), 4) == 0.1132
     assert round(sharpe.deflated_sharpe(record, 100, variance), 4) == 0.9004
     assert round(sharpe.deflated_sharpe(record, 46, variance), 4) == 0.9505
@@ -26,9 +26,9 @@ def test_deflated_sharpe_ratio() -> None:
 
 
 def test_minimum_track_record_and_backtest_length() -> None:
-    assert round(sharpe.minimum_track_record(Record(2 / sqrt(252), 2), 1 / sqrt(252)) / 252, 2) == 2.73
+    assert round(sharpe.minimum_track_record(ReturnStatistics(2 / sqrt(252), 2), 1 / sqrt(252)) / 252, 2) == 2.73
     assert round(sharpe.minimum_backtest_years(45, 1), 1) == 5.0
-    assert sharpe.minimum_track_record(Record(-0.1, 100)) == sharpe.minimum_backtest_years(45, -1) == inf
+    assert sharpe.minimum_track_record(ReturnStatistics(-0.1, 100)) == sharpe.minimum_backtest_years(45, -1) == inf
 
 
 def test_probability_of_backtest_overfitting() -> None:

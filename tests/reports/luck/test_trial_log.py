@@ -12,14 +12,14 @@ import pytest
 import quorum as api
 from quorum.reports.pages.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
 from quorum.schemas.book.parse import parse_book
-from quorum.storage.trial_log import Trial, count_trials, record_trials, trial_log, trial_of
+from quorum.storage.trial_log import LoggedTrial, count_trials, record_trials, trial_log, trial_of
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.reports.luck import run
 
 BOOK, END = EXAMPLES / "btc.yaml", "2024-01-03"
 
 
-def trial(equity: float, *names: str, span: tuple[int, int] = (10, 20), fills: int = 2) -> Trial | None:
+def trial(equity: float, *names: str, span: tuple[int, int] = (10, 20), fills: int = 2) -> LoggedTrial | None:
     book = parse_book({"name": "a", "instruments": [{"id": name} for name in names or ["BTC/USD@one"]]})
     return trial_of(book, *span, fills, equity)
 

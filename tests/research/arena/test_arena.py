@@ -15,10 +15,10 @@ import pytest
 import yaml
 
 from quorum.reports.explain.causes import chain_of
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.research.arena.contest import Contest
-from quorum.research.arena.entrants import Entries, field_of
+from quorum.research.arena.entrants import ArenaOptions, field_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictGiven
@@ -180,9 +180,9 @@ def test_names_of_models(option: str, name: str, model_id: str, endpoint: str | 
 
 
 def test_a_caveat_names_its_entrant_unless_all_share_it() -> None:
-    contest = Contest(field_of(Path("b.yaml"), Entries((), (), 1, "", (), None, None, None)), {}, 30)
+    contest = Contest(field_of(Path("b.yaml"), ArenaOptions((), (), 1, "", (), None, None, None)), {}, 30)
     caveats = {"trend": {"a": "Shared."}, "coin": {"a": "Shared.", "b": "Its own."}}
-    results = {name: [Outcome(setting={}, unmodeled=each)] for name, each in caveats.items()}
+    results = {name: [SweepOutcome(setting={}, unmodeled=each)] for name, each in caveats.items()}
     assert {"Shared.", "coin: Its own."} <= set(contest._caveats(results))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from quorum.reports.pages.arena import Figure
+from quorum.reports.pages.arena import Percentage
 from quorum.research.arena import significance
 from tests.support.research.arena_worlds import rates, scored
 
@@ -16,10 +16,10 @@ STAKES = np.sign(MOVES + 0.02 * RANDOM.standard_normal(MOVES.shape))[None]
 
 def test_figures_by_hand_and_no_intervals_for_few_days() -> None:
     returns = np.array([[0.1, -0.5, 0.2], [-0.2, 0.0, 0.5]])
-    assert significance.total_return(returns) == Figure((-34 + 20) / 2, None, None)
-    assert significance.drawdown(returns) == Figure((50 + 20) / 2, None, None)
+    assert significance.total_return(returns) == Percentage((-34 + 20) / 2, None, None)
+    assert significance.drawdown(returns) == Percentage((50 + 20) / 2, None, None)
     votes = scored(np.array([[[1.0, -1, 0, 1, 1, -1]]]), np.array([[0.1, 0.1, 0.1, 0, 0.1, -0.1]]))
-    assert significance.share(votes["right"], votes["staked"]) == Figure(75, None, None)
+    assert significance.share(votes["right"], votes["staked"]) == Percentage(75, None, None)
     assert significance.votes_p_value(votes, 1) is None
     assert significance.rank_ranges([returns, returns + 1]) == [(1, 2), (1, 2)]
 

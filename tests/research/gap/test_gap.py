@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.files.code import read_code
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.research.gap import host
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import remarks, rows
@@ -159,7 +159,7 @@ def test_an_effect_shows_only_in_its_own_step(effect: str, tmp_path: Path) -> No
 def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> None:
     gap = gap_of(tmp_path / "live", book, Planted())
     assert not causes(gap)
-    run = Run(book, Settings(archive=ARCHIVE, out=tmp_path / "run", end_ns=gap.end, report=False))
+    run = RunningReplay(book, BacktestOptions(archive=ARCHIVE, out=tmp_path / "run", end_ns=gap.end, report=False))
     run.run(lambda _: None)
     assert run.engine
     assert run.engine.desk.equity() - book.cash == gap.backtest != 0

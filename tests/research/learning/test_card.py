@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.replay.code_version import this_software
-from quorum.research.learning.card import CARD, Card, Metric, read_card, training_software, write_card
+from quorum.research.learning.card import CARD, Card, Measurement, read_card, training_software, write_card
 from quorum.schemas.errors import ArchiveError
 
 
@@ -25,7 +25,7 @@ def card(tmp_path: Path) -> Card:
         software=training_software(),
         seed=1,
         settings={"rank": 16, "learning_rate": 0.001},
-        metrics={"accuracy": Metric(0.5, 0.4, 0.6, 100)},
+        metrics={"accuracy": Measurement(0.5, 0.4, 0.6, 100)},
     )
     write_card(tmp_path, card)
     return card

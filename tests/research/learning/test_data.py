@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.models.own.short_prompt import short_prompt, shown
-from quorum.research.learning.data.examples import SPLITS, Example, read_manifest, read_split, sample
+from quorum.research.learning.data.examples import SPLITS, TrainingExample, read_manifest, read_split, sample
 from quorum.research.learning.data.headlines import is_held_out
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, round_trip_bps, teacher_examples
 from quorum.research.learning.data.splitting import split_examples
@@ -36,7 +36,7 @@ DATA = ("models", "train", "data", SESSION, "--horizon-min", "15")
 SPLIT = ("--validation-from", "2024-01-01T02:00", "--test-from", "2024-01-01T03:00")
 
 
-def texts_of(examples: list[Example]) -> list[str]:
+def texts_of(examples: list[TrainingExample]) -> list[str]:
     return [each.texts[0] for each in examples]
 
 

@@ -10,14 +10,14 @@ import numpy as np
 import pytest
 
 from quorum.connectors.files.untrusted_paths import file_sha256
-from quorum.connectors.models.own.llama import Reading
+from quorum.connectors.models.own.llama import VoteProbabilities
 from quorum.research.learning.card import Card, read_card, training_software, write_card
-from quorum.research.learning.data.examples import Example, Manifest, write_examples
+from quorum.research.learning.data.examples import ExamplesManifest, TrainingExample, write_examples
 from quorum.research.learning.evaluation import evaluate
 from quorum.research.learning.evaluation.metrics import Draws, overlap_of
 from quorum.research.learning.evaluation.scores import Table
 from quorum.research.learning.evaluation.voters import Ask, Said
-from quorum.research.learning.lora.settings import Check, Settings, batches_of, best_of, should_stop
+from quorum.research.learning.lora.settings import CurvePoint, LoraSettings, batches_of, best_of, should_stop
 from quorum.schemas.events.verdicts import Action
 from tests.support.cli.commands import quorum, refusal
 from tests.support.connectors.labelled import confusion, macro_f1
@@ -32,15 +32,15 @@ OUTCOMES = [
 ]
 
 
-def model(vote: Callable[[Example], Action], confidence: float = 0.8) -> Ask:
-    def ask(asked: Example) -> Said:
+def model(vote: Callable[[TrainingExample], Action], confidence: float = 0.8) -> Ask:
+    def ask(asked: TrainingExample) -> Said:
         action = vote(asked)
         return Said(action, confidence, {each: confidence if each == action else 0.1 for each in ACTIONS})
 
     return ask
 
 
-def compared(test: Sequence[Example], **models: Ask) -> dict[str, Table]:
+def compared(test: Sequence[TrainingExample], **models: Ask) -> dict[str, Table]:
     return evaluate.compare(models, test, test, lambda *_: None)
 
 
@@ -107,7 +107,7 @@ def test_scores_that_look_ahead_stay_off_the_card(
     until: int, is_honest: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data, file = tmp_path / "data", tmp_path / "m.gguf"
-    manifest = Manifest(horizon_ms=1, sources={}, validation_from=0, test_from=0, dropped={})
+    manifest = ExamplesManifest(horizon_ms=1, sources={}, validation_from=0, test_from=0, dropped={})
     digest = write_examples(data, {"train": OUTCOMES, "validation": [], "test": OUTCOMES}, manifest).digest
     file.write_bytes(b"GGUF")
     made = {"base": "b", "software": training_software(), "seed": 0, "settings": {}}
@@ -116,7 +116,9 @@ def test_scores_that_look_ahead_stay_off_the_card(
         "models", "train", "evaluate", tmp_path, "--data", data
     )
     assert "write KIND=N" in refusal("models", "train", "evaluate", tmp_path, "--data", data, "--take", "outcome=-1")
-    served = SimpleNamespace(read=lambda _: Reading({}, is_valid=False, prompt_tokens=1), forced=lambda _: CHANCES)
+    served = SimpleNamespace(
+        read=lambda _: VoteProbabilities({}, is_valid=False, prompt_tokens=1), forced=lambda _: CHANCES
+    )
     monkeypatch.setattr(evaluate, "_served", lambda _: served)
     result = quorum("models", "train", "evaluate", tmp_path, "--data", data)
     assert (result.code, "0.250 [" in result.out, "look ahead" not in result.out) == (0, True, is_honest), result
@@ -126,14 +128,14 @@ def test_scores_that_look_ahead_stay_off_the_card(
 
 def test_each_epoch_reads_every_example_once_in_an_order_that_the_seed_decides() -> None:
     lengths = np.random.default_rng(0).integers(5, 80, 1000).tolist()
-    steps = batches_of(lengths, Settings(epochs=2, batch=8))
+    steps = batches_of(lengths, LoraSettings(epochs=2, batch=8))
     assert sorted(i for step in steps[:125] for i in step) == list(range(1000))
     assert steps[:125] != steps[125:]
-    assert steps == batches_of(lengths, Settings(epochs=2, batch=8)) != batches_of(lengths, Settings(seed=1))
+    assert steps == batches_of(lengths, LoraSettings(epochs=2, batch=8)) != batches_of(lengths, LoraSettings(seed=1))
     assert sum(8 * max(lengths[i] for i in step) for step in steps) < 1.05 * 2 * sum(lengths)
 
 
 def test_training_stops_after_so_many_checks_without_a_new_best() -> None:
-    checks = [Check(step, 0.0, loss, {}) for step, loss in enumerate((1.0, 0.5, 0.6, 0.5))]
+    checks = [CurvePoint(step, 0.0, loss, {}) for step, loss in enumerate((1.0, 0.5, 0.6, 0.5))]
     assert best_of(checks).step == 1
     assert [should_stop(checks[:count], 2) for count in range(5)] == [False, False, False, False, True]

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.replay.code_version import Software
-from quorum.research.learning.card import Card, Metric, read_card, write_card
+from quorum.research.learning.card import Card, Measurement, read_card, write_card
 from quorum.research.learning.evaluation.scores import objection
-from quorum.research.learning.lora.settings import Settings, settings_of
+from quorum.research.learning.lora.settings import LoraSettings, settings_of
 from quorum.schemas.book.rollout import Candidate
 from quorum.storage.book.files import load_book
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
@@ -36,7 +36,7 @@ def trained(folder: str, weights: bytes = b"GGUF one") -> Path:
         software=Software(),
         seed=7,
         settings={"rank": 16},
-        metrics={"macro_f1": Metric(0.7, 0.65, 0.75, 300), "serving.valid": Metric(1.0, 0.99, 1.0, 300)},
+        metrics={"macro_f1": Measurement(0.7, 0.65, 0.75, 300), "serving.valid": Measurement(1.0, 0.99, 1.0, 300)},
     )
     write_card(path, card)
     return path
@@ -74,7 +74,7 @@ def test_a_changed_version_is_refused_even_with_a_matching_card() -> None:
 
 def test_a_changed_metric_is_refused() -> None:
     folder = Path("registry", registered(trained("a")))
-    write_card(folder, replace(read_card(folder), metrics={"macro_f1": Metric(0.9, 0.85, 0.95, 300)}))
+    write_card(folder, replace(read_card(folder), metrics={"macro_f1": Measurement(0.9, 0.85, 0.95, 300)}))
     assert "card.json: has changed" in refusal("models", "list", folder.name)
 
 
@@ -82,7 +82,7 @@ def test_a_changed_metric_is_refused() -> None:
 def test_only_an_evaluated_model_with_a_plain_name_is_registered() -> None:
     folder = trained("a")
     assert "cannot name a model" in refusal("models", "register", folder, "--name", "../up")
-    write_card(folder, replace(read_card(folder), metrics={"concept.perplexity": Metric(2.0, 1.0, 3.0, 40)}))
+    write_card(folder, replace(read_card(folder), metrics={"concept.perplexity": Measurement(2.0, 1.0, 3.0, 40)}))
     assert "has not been evaluated" in refusal("models", "register", folder)
     assert "it has none" in refusal("models", "list", "smol-12345678")
 
@@ -133,7 +133,7 @@ def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
 
 
 def test_a_card_has_the_settings_to_train_again() -> None:
-    settings = Settings(seed=3, depth=15, learning_rate=0.002, take={"outcome": 400})
+    settings = LoraSettings(seed=3, depth=15, learning_rate=0.002, take={"outcome": 400})
     card = replace(read_card(trained("a")), seed=3, settings=settings.flat() | {"device": "cpu"})
     assert settings_of(card) == settings
 
@@ -148,8 +148,8 @@ def test_a_card_has_the_settings_to_train_again() -> None:
     ],
 )
 def test_a_new_model_is_proposed_only_if_ahead(headline: float, outcome: float, valid: float, reason: str) -> None:
-    def about(value: float) -> Metric:
-        return Metric(value, value - 0.1, value + 0.1, 100)
+    def about(value: float) -> Measurement:
+        return Measurement(value, value - 0.1, value + 0.1, 100)
 
     tables = {
         "headline": {"old": {"lead": about(headline)}},

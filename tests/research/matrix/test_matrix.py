@@ -15,7 +15,7 @@ from quorum.display.formats import day, percent
 from quorum.research.experiments import runner, worker
 from quorum.research.experiments.outputs import PAGE, RETURNS
 from quorum.research.experiments.plan import SEEDED
-from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.summary import SUMMARY
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.storage.cassette import read_entries
@@ -247,7 +247,7 @@ def test_periods_are_chained_and_quorum_luck_repeats_the_verdict(lab: Lab) -> No
 
 def test_only_one_process_runs_an_experiment(lab: Lab) -> None:
     lab.summary()
-    with closing(Store(lab.out)):
+    with closing(ResultStore(lab.out)):
         assert "another process" in refusal(*lab.command())
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from quorum.display.formats import number, percent
 from quorum.market.frame import Floats
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments.experiment import Findings
 from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.plan import Window
@@ -24,7 +24,7 @@ def said(*returns: Floats, trades: int = 50) -> str:
     """Return the sentences on paths with these daily returns, in a bull market."""
     tested = {
         Holdout(split, Window(None, None), ()): [
-            Outcome(setting={}, trades=trades, returns=tuple(own.tolist()), market=tuple(MARKET.tolist()))
+            SweepOutcome(setting={}, trades=trades, returns=tuple(own.tolist()), market=tuple(MARKET.tolist()))
         ]
         for split, own in enumerate(returns)
     }

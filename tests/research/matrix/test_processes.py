@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_task_that_kills_its_process_or_hangs_affects_no_other() -> None:
-    job = worker.Job(book_of("A"), Sources(archive=""), "", "", timeout_s=1)
+    job = worker.BacktestJob(book_of("A"), Sources(archive=""), "", "", timeout_s=1)
 
     def work(task: str) -> str:
         if task == "crash":

@@ -16,11 +16,11 @@ import yaml
 from quorum.replay import process_pool
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import bars_table, walk
-from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import read_choice
 from quorum.research.experiments import runner, sweep_runner
 from quorum.research.experiments.sweep import SharedData, settings_of
-from quorum.research.screening.account import Terms
+from quorum.research.screening.account import TradingTerms
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book, with_values
@@ -70,7 +70,7 @@ def spy(monkeypatch: pytest.MonkeyPatch, before: Callable[[int], None] = lambda 
     books: list[Book] = []
     outcome = SharedData.outcome
 
-    def counted(shared: SharedData, book: Book, *more: Any) -> Outcome:
+    def counted(shared: SharedData, book: Book, *more: Any) -> SweepOutcome:
         before(len(books))
         books.append(book)
         return outcome(shared, book, *more)
@@ -109,8 +109,8 @@ def test_the_table_is_that_of_the_full_engine(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_a_planted_difference_is_caught_and_the_full_engine_takes_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    terms = Terms.of
-    monkeypatch.setattr(Terms, "of", lambda *given: terms(*given)._replace(buy_fee=terms(*given).buy_fee * 1.01))
+    terms = TradingTerms.of
+    monkeypatch.setattr(TradingTerms, "of", lambda *given: terms(*given)._replace(buy_fee=terms(*given).buy_fee * 1.01))
     result = quorum("sweep", "book.yaml", STOPS)
     assert (result.code, proved()) == (0, [True] * 10)
     assert "Screening disagreed with the full engine" in result.out

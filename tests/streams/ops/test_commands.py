@@ -11,7 +11,7 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.streams import kafka_log
 from quorum.streams.ops.changes import start_of
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.commands import command
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.sequencer.registry import loaded_registry
@@ -20,8 +20,8 @@ from tests.support.agents.builders import make_book, make_input
 KILL = make_input(KillSwitchPulled, 1, "book", operator="ann", reason="test")
 
 
-def kill(**steps: mock.Mock) -> Outcome:
-    working = {"publisher": mock.Mock(), "_await_entry": mock.Mock(return_value=Outcome(seq=7))}
+def kill(**steps: mock.Mock) -> CommandOutcome:
+    working = {"publisher": mock.Mock(), "_await_entry": mock.Mock(return_value=CommandOutcome(seq=7))}
     with mock.patch.object(kafka_log, "bounds_of", return_value={}):
         event_log = kafka_log.KafkaLog(Kafka())
         vars(event_log).update(working | steps)

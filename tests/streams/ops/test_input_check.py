@@ -20,8 +20,8 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed
 from quorum.streams.ops.changes import change_request
-from quorum.streams.transports.kafka.wire import Position, frame_headers
-from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
+from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.sequencer.deletions import deletion_alert
 from tests.support.archive.lake.lakes import fill as fill_lake
 from tests.support.cli.commands import quorum
@@ -60,7 +60,7 @@ def with_copy(topics: Topics, topic: str, kind: type[Event], **changes: Any) -> 
 
 
 def letter(topic: str, offset: int, event: Event, reason: str) -> Event:
-    return refusal(Record(topic, 0, offset, 0, encode(event)), event.id, reason, event.observed_at)
+    return refusal(RawRecord(topic, 0, offset, 0, encode(event)), event.id, reason, event.observed_at)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_the_last_record_of_a_topic_fails_once_the_sequencer_has_passed_it(rig: 
     *journal, last = topics["journal"]
     for read in (0, 1):
         lake = cluster_lake(tmp_path / str(read), topics | {"journal": journal})
-        headers = packed(frame_headers(Position({NAME: last.seq}, {"fills": {"0": read}}), 1))
+        headers = packed(frame_headers(SequencerCheckpoint({NAME: last.seq}, {"fills": {"0": read}}), 1))
         newest = replace(record("journal", len(journal), last), headers=headers)
         fill_lake(FolderStore(lake), "journal", partition_for("journal"), [(len(journal), last.seq, [newest])])
         assert quorum("audit", lake).code == read

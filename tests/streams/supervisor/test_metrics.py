@@ -24,7 +24,7 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.refusals import reason_class
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter, SequencerMeter
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.executor import worker  # noqa: F401 - registers its gauges
 from quorum.streams.workers.sequencer.intake import Intake
@@ -56,7 +56,7 @@ def refused(value: bytes | None, topic: str = "bars", now: int = T0, written: in
     book = make_book()
     intake = Intake([book])
     intake.remember(["bars/seen"])
-    letter = intake.accept(Record(topic, 0, 0, written // NS_PER_MS, value), now)
+    letter = intake.accept(RawRecord(topic, 0, 0, written // NS_PER_MS, value), now)
     assert isinstance(letter, RecordRefused), letter
     return letter.reason
 
@@ -211,7 +211,7 @@ def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
     meter = DeskMeter(6)
     meter.processed(book.name, 1, T0, of(book, PositionChanged, BreakerTripped, ProcessingFailed))
     metrics.show_value(msgspec.structs.replace(full(JournalProcessed), book=book.name))
-    metrics.show_standing(book.name, metrics.Standing("running", "real", {(BTC, "unknown"): 95.0}))
+    metrics.show_standing(book.name, metrics.BookGauges("running", "real", {(BTC, "unknown"): 95.0}))
     meter.lag(4)
     assert value("quorum_desk_lag_offsets", partition="6") == 4
     meter.forget([book.name])

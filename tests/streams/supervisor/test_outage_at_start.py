@@ -23,14 +23,14 @@ from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import restart_on_failure, why_failed
 from quorum.streams.workers.executor.live_executor import await_venue, outage_during, require_safe
 from quorum.streams.workers.feeds import book_feeds
-from quorum.testkit.venue.server import Dialect, Response, serve
+from quorum.testkit.venue.server import ExchangeApi, HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.agents.builders import bar, make_book
 from tests.support.connectors.venues.rig import account_at
 
 EXCHANGES = "binance", "okx", "bybit", "kraken", "coinbase", "alpaca"
 PAGE = b"<html>We will be back soon</html>"
-OUTAGES = Response(503, b""), Response(429, {}), Response(524, PAGE), Response(200, PAGE), None
+OUTAGES = HttpResponse(503, b""), HttpResponse(429, {}), HttpResponse(524, PAGE), HttpResponse(200, PAGE), None
 """The last one is a connection that ends without an answer."""
 
 
@@ -40,10 +40,10 @@ def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ccxt.async_support.Exchange, "enableRateLimit", False)
 
 
-def check_account(exchange: str, url: str, key: str = Dialect.key) -> str:
+def check_account(exchange: str, url: str, key: str = ExchangeApi.key) -> str:
     instrument = "SPY@test" if exchange == "alpaca" else "BTC/USD@test"
     book = replace(make_book([instrument]), accounts={"test": account_at(exchange)})
-    with closing(open_venue(book, "test", Credentials(key, Dialect.secret, "word"), url)) as venue:
+    with closing(open_venue(book, "test", Credentials(key, ExchangeApi.secret, "word"), url)) as venue:
         return outage_during(partial(require_safe, venue, cannot_withdraw=True))
 
 
@@ -54,7 +54,7 @@ def check_feed(exchange: str, url: str) -> None:
 
 @pytest.mark.parametrize("exchange", EXCHANGES)
 @pytest.mark.parametrize("outage", OUTAGES, ids=lambda each: str(each and each.status))
-def test_an_outage_ends_no_start(exchange: str, outage: Response | None, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_outage_ends_no_start(exchange: str, outage: HttpResponse | None, caplog: pytest.LogCaptureFixture) -> None:
     with serve(lambda _: outage) as url:
         assert check_account(exchange, url).startswith("no order is sent until")
         check_feed(exchange, url)
@@ -70,7 +70,7 @@ def test_a_wrong_key_is_no_outage(exchange: str) -> None:
 
 @pytest.mark.parametrize(("exchange", "status"), [("binance", 451), ("alpaca", 401), ("alpaca", 403)])
 def test_a_denied_feed_is_no_outage(exchange: str, status: int) -> None:
-    with serve(lambda _: Response(status, b"<html>No</html>")) as url, pytest.raises(DeniedError):
+    with serve(lambda _: HttpResponse(status, b"<html>No</html>")) as url, pytest.raises(DeniedError):
         check_feed(exchange, url)
 
 

@@ -19,7 +19,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.hosting.worker_process import ROLES, Role, spread, useful_processes
 from quorum.streams.supervisor import child_processes
-from quorum.streams.supervisor.child_processes import Child, Job
+from quorum.streams.supervisor.child_processes import Child, ChildJob
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Threads, supervise, why_failed
@@ -65,7 +65,7 @@ def crashes(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 @contextmanager
 def supervised(folder: Path) -> Iterator[Health]:
-    health, job = Health("w"), Job(partial(work, folder), "w", [SECRET], has_metrics=True)
+    health, job = Health("w"), ChildJob(partial(work, folder), "w", [SECRET], has_metrics=True)
     with Threads() as threads:
         threads.start("desk", partial(supervise, why_failed, health, "desk", partial(Child, "desk", job, health)))
         wait_for(lambda: health.state()[1] == {"desk/journal": "behind"})
@@ -121,7 +121,7 @@ def test_only_a_child_that_is_starting_may_be_silent_for_long(
     polls = itertools.count()
     monkeypatch.setattr(Child, "_receive", lambda *_: next(polls) < reports)
     with pytest.raises(QuorumError, match=f"has not answered for {limit_s} s"):
-        list(Child("desk", Job(partial(work, tmp_path), "w", [], has_metrics=False), Health("w")).turns())
+        list(Child("desk", ChildJob(partial(work, tmp_path), "w", [], has_metrics=False), Health("w")).turns())
     assert next(polls) * child_processes.POLL_S == pytest.approx(limit_s, abs=1)
 
 

@@ -18,8 +18,8 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.schemas.events.verdicts import (
     FailReason,
-    Question,
     QuestionAsked,
+    QuestionEvent,
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
@@ -219,5 +219,5 @@ def expired(order: OrderRequested, minutes: float | None = None) -> OrderExpired
 
 def as_logged(*requests: VerdictRequested) -> QuestionAsked:
     """Return the event that contains these requests."""
-    shared = {name: getattr(requests[0], name) for name in Question.__struct_fields__}
+    shared = {name: getattr(requests[0], name) for name in QuestionEvent.__struct_fields__}
     return QuestionAsked(**shared, models=tuple(each.model for each in requests))

@@ -6,7 +6,7 @@ from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 
 from quorum.agents.delivery import deliver_all
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.settings import continued
 from quorum.agents.step import begin, step
 from quorum.ledger.money import CONTEXT, exact
@@ -42,7 +42,7 @@ def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
     with localcontext(CONTEXT):
         begin(desk, entry)
         deliver_all(desk, [entry])
-    desk.touch_postponed()
+    desk.retry_postponed()
     return desk.events
 
 
@@ -84,7 +84,7 @@ class Witness:
                 self._check_answer(entry, answer)
             self._check_accounts()
             self._check_working(is_decided=type(entry) is ClockTicked)
-        working = (order for holding in self.desk.listed for order in holding.orders.working.values())
+        working = (order for instrument in self.desk.listed for order in instrument.orders.working.values())
         assert self.desk.open_entries.keys() == {order.id for order in working if order.terms.role == "entry"}
 
     def change(self, entry: Event, book: Book) -> list[Event]:
@@ -123,60 +123,64 @@ class Witness:
                 self._canceling.add(answer.order)
             case CorporateActionApplied(action="split"):
                 self._split |= self._approvals.keys()
-                self._unfilled |= {x.id: x.open for x in self.desk.holdings[answer.instrument].orders.working.values()}
+                self._unfilled |= {
+                    x.id: x.open for x in self.desk.instruments[answer.instrument].orders.working.values()
+                }
 
     def _once(self, id: str, message: str) -> None:
         assert id not in self._decided, message
         self._decided.add(id)
 
-    def _working(self, holding: Holding, role: str, side: int) -> dict[str, Decimal]:
-        wanted, orders = (holding.name, role, side), map(self._orders.__getitem__, self._unfilled)
+    def _working(self, instrument: InstrumentState, role: str, side: int) -> dict[str, Decimal]:
+        wanted, orders = (instrument.name, role, side), map(self._orders.__getitem__, self._unfilled)
         return {x.id: self._unfilled[x.id] for x in orders if (x.instrument, x.role, SIGN[x.side]) == wanted}
 
-    def _reach(self, holding: Holding, side: int) -> Decimal:
+    def _reach(self, instrument: InstrumentState, side: int) -> Decimal:
         """Return the position on a side once all working entries have filled."""
-        return sum(self._working(holding, "entry", side).values(), max(side * holding.position.quantity, ZERO))
+        return sum(self._working(instrument, "entry", side).values(), max(side * instrument.position.quantity, ZERO))
 
     def _check_approval(self, approval: TradeApproved) -> None:
         self._approvals[approval.id] = approval
         assert approval.proposal in self._known_ids
         self._once(approval.proposal, "two approvals of one trade")
-        holding, side = self.desk.holdings[approval.instrument], SIGN[approval.side]
-        held, lot = holding.position.quantity, holding.instrument.lot_size
+        instrument, side = self.desk.instruments[approval.instrument], SIGN[approval.side]
+        held, lot = instrument.position.quantity, instrument.spec.lot_size
         odd = abs(held) % lot if approval.reduce_only else 0  # left by a fee in the coin
         assert approval.quantity % lot in (0, odd), "not a whole number of lots"
         if approval.reduce_only:
             closing = sum(
-                left for id, left in self._working(holding, "exit", side).items() if id not in self._canceling
+                left for id, left in self._working(instrument, "exit", side).items() if id not in self._canceling
             )
             assert 0 < approval.quantity <= -side * held - closing, f"an exit of {approval.quantity} from {held}"
         else:
-            assert self._reach(holding, side) == (approval.adds_to or ZERO), "an entry ignores what is held"
-            self._check_limits(holding, approval)
+            assert self._reach(instrument, side) == (approval.adds_to or ZERO), "an entry ignores what is held"
+            self._check_limits(instrument, approval)
 
-    def _check_limits(self, holding: Holding, approval: TradeApproved) -> None:
+    def _check_limits(self, instrument: InstrumentState, approval: TradeApproved) -> None:
         desk, limits, now = self.desk, self.desk.limits, approval.observed_at
         assert not self._halted, "a paused book opens nothing"
-        assert not desk.constrained(holding, "stop", "close"), "a tripped breaker opens nothing"
+        assert not desk.restriction_on(instrument, "stop", "close"), "a tripped breaker opens nothing"
         assert now >= desk.breakers.catching_up_until, "a book that is catching up opens nothing"
         units = {each: desk.unit(each, abs(exact(each.market.price))) for each in desk.listed}
-        notional, equity = approval.quantity * units[holding], desk.equity()
-        at_its_price = approval.quantity * desk.unit(holding, approval.limit_price or approval.price)
-        least = holding.instrument.min_notional * desk.rate(holding)
+        notional, equity = approval.quantity * units[instrument], desk.equity()
+        at_its_price = approval.quantity * desk.unit(instrument, approval.limit_price or approval.price)
+        least = instrument.spec.min_notional * desk.rate(instrument)
         assert max(notional, at_its_price) >= least, "an entry below the minimum notional"
-        position = notional + (approval.adds_to or ZERO) * units[holding]
+        position = notional + (approval.adds_to or ZERO) * units[instrument]
         assert limits.max_position_pct is None or position <= equity * exact(limits.max_position_pct) / 100
         if limits.max_order_notional is not None:
             assert notional <= exact(limits.max_order_notional)
-        others = sum(max(self._reach(x, 1), self._reach(x, -1)) * unit for x, unit in units.items() if x is not holding)
+        others = sum(
+            max(self._reach(x, 1), self._reach(x, -1)) * unit for x, unit in units.items() if x is not instrument
+        )
         assert limits.max_exposure_pct is None or others + position <= equity * exact(limits.max_exposure_pct) / 100
         self._entry_days.append(now // NS_PER_DAY)
         if limits.max_orders_per_day is not None:
             assert self._entry_days.count(self._entry_days[-1]) <= limits.max_orders_per_day
-        age = holding.clock.age(holding.market.priced_at, now)
+        age = instrument.clock.age(instrument.market.priced_at, now)
         assert age <= limits.max_price_age_s * NS_PER_S, "an entry on an old price"
-        opens_at = holding.calendar.opens_at(now) if holding.calendar else now
-        opens_at = max(opens_at, holding.goal.timing.at if holding.goal.timing else 0)
+        opens_at = instrument.calendar.opens_at(now) if instrument.calendar else now
+        opens_at = max(opens_at, instrument.goal.timing.at if instrument.goal.timing else 0)
         assert approval.place_by == opens_at + limits.max_order_delay_s * NS_PER_S
         assert approval.expires_at >= now or not (approval.expires_at or approval.request)
 
@@ -195,7 +199,7 @@ class Witness:
         assert (order.side, order.reduce_only) == (approval.side, approval.reduce_only)
         assert (order.place_by, order.expires_at) == (approval.place_by, approval.expires_at)
         if approval.style:
-            others = self._working(self.desk.holdings[order.instrument], "entry", SIGN[order.side])
+            others = self._working(self.desk.instruments[order.instrument], "entry", SIGN[order.side])
             assert not any(self._approvals[self._orders[x].approval].style for x in others), "two orders of one style"
         self._unfilled[order.id] = order.quantity
 
@@ -204,14 +208,14 @@ class Witness:
         cost = sum(Fraction(each.position.cost) for each in desk.listed)
         earned = Fraction(accounts.realised) - Fraction(accounts.fees)
         assert accounts.balances or accounts.cash == Fraction(desk.book.cash) + earned - cost
-        for holding in desk.listed:
-            assert holding.name in desk.active if holding.position.quantity else not holding.position.cost
+        for instrument in desk.listed:
+            assert instrument.name in desk.active if instrument.position.quantity else not instrument.position.cost
 
     def _check_working(self, *, is_decided: bool) -> None:
         desk = self.desk
         assert self._unfilled == {x.id: x.open for each in desk.listed for x in each.orders.working.values()}
         if is_decided:
-            assert desk.due == desk.now or not desk.changed, "something is undecided, and no clock event is due"
+            assert desk.due == desk.now or not desk.dirty, "something is undecided, and no clock event is due"
             for order in map(self._orders.__getitem__, self._unfilled.keys() - self._canceling):
-                is_barred = self._halted or desk.constrained(desk.holdings[order.instrument], "stop", "close")
+                is_barred = self._halted or desk.restriction_on(desk.instruments[order.instrument], "stop", "close")
                 assert order.reduce_only or not is_barred, "a halt leaves an entry working"

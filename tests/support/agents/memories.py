@@ -6,7 +6,7 @@ import numpy as np
 
 from quorum.agents.desk import Desk
 from quorum.agents.memory.situation import LIMIT
-from quorum.agents.state.memory import DIMENSIONS, FACTS, Stored
+from quorum.agents.state.memory import DIMENSIONS, FACTS, StoredTrades
 from quorum.schemas.base import NS_PER_MIN
 
 
@@ -20,5 +20,7 @@ def fill_memory(desk: Desk, count: int, now: int) -> None:
     facts["return_pct"] = random.normal(0, 1, count)
     facts["pnl"] = facts["return_pct"] * 100
     name = desk.book.instruments[0].id
-    desk.memory.closed = Stored(count=count, facts=facts, vectors=vectors, labels=[(name, "long", "calm", (), ())])
+    desk.memory.closed = StoredTrades(
+        count=count, facts=facts, vectors=vectors, labels=[(name, "long", "calm", (), ())]
+    )
     desk.restore(desk.snapshot())

@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import CancelRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested, requests_of
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import Closed
 from tests.support.agents.builders import BTC, bar
 from tests.support.agents.invariants import Witness
@@ -36,7 +36,7 @@ class Scene:
     def __init__(self, book: Book) -> None:
         """Start a book's desk, and load its strategy and its risk file."""
         self.desk = started(book)
-        self.host, self.witness = Host(self.desk), Witness(self.desk)
+        self.host, self.witness = CodeHost(self.desk), Witness(self.desk)
         self.journal: list[Event] = []
         self.emitted: list[Event] = []
         self._closed: Closed = []
@@ -73,14 +73,14 @@ class Scene:
 
     def held(self, key: str = BTC) -> Decimal:
         """Return the signed quantity of a position."""
-        return self.desk.holdings[key].position.quantity
+        return self.desk.instruments[key].position.quantity
 
     def restart(self) -> None:
         """Continue with a new desk and a newly loaded strategy, both restored from snapshots."""
         desk, host = self.desk.snapshot(), self.host.snapshot()
         self.desk = self.witness.desk = started(self.desk.book)
         self.desk.restore(desk)
-        self.host = Host(self.desk)
+        self.host = CodeHost(self.desk)
         self.host.restore(host)
 
     def change(self, book: Book) -> list[Event]:
@@ -105,7 +105,7 @@ class Scene:
         self.journal.append(entry)
         self.emitted += events
         if type(entry) in MARKET_EVENTS:
-            self._closed += [(self.desk.holdings[entry.key], each) for each in self.desk.closed_bars]
+            self._closed += [(self.desk.instruments[entry.key], each) for each in self.desk.closed_bars]
         else:
             for answer in list(self.host.follow(entry, events)):
                 self._journal(answer)

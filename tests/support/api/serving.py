@@ -14,10 +14,10 @@ import httpx2
 from fastapi import FastAPI
 
 from quorum.api.app import create_app
-from quorum.api.security.access import Access, Rate
-from quorum.api.security.credentials import SCOPES, Credentials, Scope
+from quorum.api.security.access import RequestRate, ServerAccess
+from quorum.api.security.credentials import SCOPES, CredentialFolder, Scope
 from quorum.api.security.guard import PROOF
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.api.server import listen, server_of
 from quorum.streams.event_log import EventLog
 from quorum.streams.kafka_log import KafkaLog
@@ -27,7 +27,11 @@ from tests.support.patience import PATIENCE_S, wait_for
 if TYPE_CHECKING:
     from playwright.sync_api import Page
 
-UNTIMED: dict[str, Any] = {"reads": Rate(0, 10**9), "writes": Rate(0, 10**9), "request_timeout_s": int(PATIENCE_S)}
+UNTIMED: dict[str, Any] = {
+    "reads": RequestRate(0, 10**9),
+    "writes": RequestRate(0, 10**9),
+    "request_timeout_s": int(PATIENCE_S),
+}
 
 
 @dataclass
@@ -36,8 +40,8 @@ class Server:
 
     url: str
     app: FastAPI
-    sources: Sources
-    access: Access
+    sources: ServedBooks
+    access: ServerAccess
     stack: ExitStack
 
     def token(self, *scopes: Scope, name: str = "bot", signs_as: str = "") -> str:
@@ -78,10 +82,10 @@ def serving(
     workspace: Path | None = None,
     **rules: Any,
 ) -> Iterator[Server]:
-    """Serve runs and live books on a free port. `rules` are fields of `Access`; by default nothing is timed."""
+    """Serve runs and live books on a free port. `rules` are fields of `ServerAccess`; by default nothing is timed."""
     with TemporaryDirectory() as tokens, listen("127.0.0.1", 0) as listener:
-        sources = Sources(runs, KafkaLog(kafka) if kafka else event_log, 86_400, workspace)
-        access = Access(Credentials(Path(tokens)), **(UNTIMED | rules))
+        sources = ServedBooks(runs, KafkaLog(kafka) if kafka else event_log, 86_400, workspace)
+        access = ServerAccess(CredentialFolder(Path(tokens)), **(UNTIMED | rules))
         app = create_app(sources, access)
         server = server_of(app, access)
         thread = threading.Thread(target=server.run, args=([listener],), daemon=True)

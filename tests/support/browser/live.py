@@ -11,7 +11,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import BTC, make_book
 
@@ -26,7 +26,7 @@ BOOK = make_book(
 
 
 def send(kafka: Kafka, kind: type[Event], key: str, **fields: Any) -> None:
-    with closing(Publisher(kafka)) as publisher:
+    with closing(KafkaPublisher(kafka)) as publisher:
         now = time.time_ns()
         publisher.send(kind(id=secrets.token_hex(8), key=key, occurred_at=now, observed_at=now, **fields))
         publisher.confirm()

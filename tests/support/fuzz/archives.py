@@ -21,7 +21,7 @@ import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 
 from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import load_book
@@ -121,9 +121,9 @@ def _replay(archive: Path) -> str:
 def _import(path: Path, into: Path) -> str:
     kind = path.name.partition(".")[0]
     if kind in ("news", "tweets"):
-        settings = Settings(kind=kind, key="BTC")  # type: ignore[arg-type]
+        settings = ImportSettings(kind=kind, key="BTC")  # type: ignore[arg-type]
     else:
-        settings = Settings(kind="ticks" if path.name == BINANCE else "bars", instrument="X@y")
+        settings = ImportSettings(kind="ticks" if path.name == BINANCE else "bars", instrument="X@y")
     settings = msgspec.structs.replace(settings, max_lost_pct=100)
     rows = sum(report.rows_kept for report in import_files([path], into, settings))
     return "imported" if rows else "empty"

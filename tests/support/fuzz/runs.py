@@ -16,8 +16,8 @@ from typing import Literal, NamedTuple
 from quorum.archive.sql.database import run_database
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.dataset import read_examples
 from quorum.reports.explain.event_search import RunFinder
 from quorum.reports.explain.evidence import explain
@@ -58,8 +58,8 @@ def good(base: Base) -> dict[str, bytes]:
     if base == "session":
         return _files(SESSION, "book.json", "log/*")
     with TemporaryDirectory() as folder:
-        settings = Settings(archive=EXAMPLES / "archive", out=Path(folder) / "run", end_ns=END_NS, report=False)
-        Run(load_book(BOOK), settings).run(lambda _: None)
+        settings = BacktestOptions(archive=EXAMPLES / "archive", out=Path(folder) / "run", end_ns=END_NS, report=False)
+        RunningReplay(load_book(BOOK), settings).run(lambda _: None)
         return _files(settings.out, "*.*", "log/*")
 
 

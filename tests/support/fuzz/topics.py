@@ -24,8 +24,8 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPICS
-from quorum.strategies.host.follower import Follower
-from quorum.streams.transports.raw_records import Record
+from quorum.strategies.host.follower import StrategyFollower
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.agents.builders import BTC, ETH, T0, make_book, make_input
@@ -74,7 +74,7 @@ class Cluster:
         strategy = {"mode": "override", "rule": "ema_cross", "stop_atr": 2.0, "take_profit_atr": 4.0}
         self.book = make_book((BTC, ETH), risk=risk, text=text, strategy=strategy, analysts={"every_min": 1})
         self.host, self.intake = BookHost("book", self.book), Intake([self.book])
-        self.strategy = Follower("book", self.book)
+        self.strategy = StrategyFollower("book", self.book)
         self.now, self.seq, self.offset = T0, 0, 0
         self.reason = ""
         """Reason of the last refusal; empty before the first."""
@@ -88,7 +88,7 @@ class Cluster:
         random = Random(case.seed)
         self.now += random.choice((1, NS_PER_S, 61 * NS_PER_S))
         value = self._record(random, case)
-        accepted = self.intake.accept(Record(case.topic, 0, self.offset, self.now // NS_PER_MS, value), self.now)
+        accepted = self.intake.accept(RawRecord(case.topic, 0, self.offset, self.now // NS_PER_MS, value), self.now)
         self.offset += 1
         if isinstance(accepted, RecordRefused):
             assert decode(encode(accepted)) == accepted

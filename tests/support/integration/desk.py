@@ -11,11 +11,11 @@ from confluent_kafka import Producer
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import BY_BOOK, Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.worker import DeskPartition
 from tests.support.streams.papers import History, replayed
@@ -34,7 +34,7 @@ def publish(kafka: Kafka, history: History, seed: int) -> list[int]:
             kafka.name(JOURNAL),
             partition=PARTITION,
             value=pack(frame),
-            headers=frame_headers(Position({history.book.name: hi}, {}), len(frame)),
+            headers=frame_headers(SequencerCheckpoint({history.book.name: hi}, {}), len(frame)),
         )
         last.append(hi)
         lo = hi
@@ -65,7 +65,7 @@ def by_topic(events: Sequence[Event]) -> dict[str, list[bytes]]:
 def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartition:
     """Let a new desk process the journal from a given record."""
     book = msgspec.structs.replace(HISTORY.book, **changes)
-    publisher = Publisher(kafka)
+    publisher = KafkaPublisher(kafka)
     desk = DeskPartition(kafka, PARTITION, [book], publisher)
     for message in read_back(kafka, JOURNAL, PARTITION, start):
         desk.process([JournalRecord.of(message)])

@@ -18,7 +18,7 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.streams.papers import History
@@ -48,7 +48,7 @@ def publish(
             kafka.name(JOURNAL),
             partition=partition,
             value=pack(frame),
-            headers=frame_headers(Position({history.book.name: hi}, {}), len(frame)),
+            headers=frame_headers(SequencerCheckpoint({history.book.name: hi}, {}), len(frame)),
         )
         first = max(least, lo - rng.choice([0, 0, 100]))
         for order in history.orders:

@@ -10,7 +10,7 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 
 Json = dict[str, Any]
 CLIENT = {
@@ -105,7 +105,7 @@ def _rightly_dropped(witness: Witness, book: str) -> set[str]:
     return dropped
 
 
-def at_venue(witness: Witness, book: str, venue: Engine) -> list[str]:
+def at_venue(witness: Witness, book: str, venue: MatchingEngine) -> list[str]:
     """Return a sentence for each order that the venue got twice, or has filled otherwise than the journal says."""
     with venue.lock:
         placed = [(order.placement.id, order.placement.quantity - order.left) for order in venue.orders.values()]

@@ -18,7 +18,7 @@ from quorum.schemas.topics import PARTITIONS, REQUESTS
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import places_of
-from quorum.streams.workers.gateway.gateway import GROUP, Gateway
+from quorum.streams.workers.gateway.gateway import GROUP, KafkaGateway
 from tests.support.integration.feeding import published
 from tests.support.patience import PATIENCE_S, wait_for
 
@@ -50,11 +50,11 @@ def lag(kafka: Kafka) -> int:
 
 
 @contextmanager
-def running(*gateways: Gateway) -> Iterator[None]:
+def running(*gateways: KafkaGateway) -> Iterator[None]:
     stop = threading.Event()
     failures: list[BaseException] = []
 
-    def run(gateway: Gateway) -> None:
+    def run(gateway: KafkaGateway) -> None:
         try:
             gateway.run(stop)
         except Exception as error:  # noqa: BLE001 - asserted below

@@ -13,7 +13,7 @@ from random import Random
 
 from confluent_kafka import Producer
 
-from quorum.archive.lake.chain_elements import Manifest, read_link
+from quorum.archive.lake.chain_elements import SegmentManifest, read_link
 from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import chain_folder
 from quorum.archive.lake.verify import verify
@@ -125,9 +125,9 @@ def all_records(kafka: Kafka) -> dict[tuple[str, int], list[KafkaRecord]]:
     }
 
 
-def manifests_of(store: Store, topic: str, partition: int) -> list[Manifest]:
+def manifests_of(store: Store, topic: str, partition: int) -> list[SegmentManifest]:
     keys = [each.key for each in store.list(chain_folder(topic, partition)) if each.key.endswith(".json")]
-    return [read_link(store, key, store.get(key) or b"", Manifest) for key in keys]
+    return [read_link(store, key, store.get(key) or b"", SegmentManifest) for key in keys]
 
 
 def in_lake(store: Store, topic: str, partition: int) -> list[KafkaRecord]:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -55,7 +55,7 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
 
     def decide() -> None:
         partition = partition_of(book.name)
-        desk = DeskPartition(kafka, partition, [book], Publisher(kafka))
+        desk = DeskPartition(kafka, partition, [book], KafkaPublisher(kafka))
         with Reader(kafka, {(JOURNAL, partition): desk.offset or 0}, reset="earliest") as reader:
             while not stopping.is_set():
                 for message in reader.poll(0.05):
@@ -72,7 +72,7 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
 
 def decide(kafka: Kafka) -> DeskPartition:
     """Process the book's whole journal, as its desk does."""
-    desk = DeskPartition(kafka, PARTITION, [BOOK], Publisher(kafka))
+    desk = DeskPartition(kafka, PARTITION, [BOOK], KafkaPublisher(kafka))
     for message in read_back(kafka, JOURNAL, PARTITION, 0):
         desk.process([JournalRecord.of(message)])
     return desk

@@ -23,12 +23,12 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.venue import Market
 from quorum.storage.book.files import load_book
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.testkit.venue.binance.spot import BinanceSpot
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Faults
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.connectors.venues.rig import PRICE, SPOT
 from tests.support.integration.session import Session
 from tests.support.pinned import pinned
@@ -56,7 +56,7 @@ class VenueSession(Session):
         self.path = folder / "real.yaml"
         self.path.write_text(yaml.safe_dump(pinned(REAL_BOOK | {"instruments": instruments})))
         self.books, self.book = [self.path], load_book(self.path)
-        self.engine = Engine(markets, {"USDT": self.book.cash})
+        self.engine = MatchingEngine(markets, {"USDT": self.book.cash})
         for market in markets:
             self.engine.set_price(market.instrument, PRICE)
         self._dialect = BinanceSpot(self.engine, Faults(self.engine))
@@ -64,7 +64,7 @@ class VenueSession(Session):
         self.order_requests = 0
         self.url = ""
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         self.order_requests += request.method != "GET"
         before = len(self.engine.orders)
         response = self._dialect.answer(request)
@@ -108,7 +108,7 @@ def as_desk(kafka: Kafka, book: Book, kind: type[Event], **fields: Any) -> None:
     elif kind is OrderRequested:
         entry = {"instrument": SPOT.instrument, "side": "buy", "order_type": "market", "role": "entry", "approval": "a"}
         fields = {**entry, "quantity": Decimal(1), **fields}
-    publisher, now = Publisher(kafka), time.time_ns()
+    publisher, now = KafkaPublisher(kafka), time.time_ns()
     publisher.send(derived_event(kind, "test", "desk", now, book=book.name, at=now, seq=1, **fields))
     publisher.confirm()
 

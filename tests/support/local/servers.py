@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.request import urlopen
 
-from quorum.replay.cassette.find_questions import Span, record_span
+from quorum.replay.cassette.find_questions import ArchiveSpan, record_span
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
@@ -102,7 +102,10 @@ def ask(endpoint: str, folder: Path, questions: int) -> Counts:
             "consensus": {"agree": 1},
         }
     )
-    span, cassette = Span(ARCHIVE, START_NS, START_NS + (questions * EVERY_MIN - 5) * NS_PER_MIN), folder / "cassette"
+    span, cassette = (
+        ArchiveSpan(ARCHIVE, START_NS, START_NS + (questions * EVERY_MIN - 5) * NS_PER_MIN),
+        folder / "cassette",
+    )
     with suppress(QuorumError):  # a streak of failures is a result too
         record_span(book, span, cassette, RecordedVerdicts(), lambda _: None, lambda _: None, threading.Event())
     events = [event for _, event in read_cassette(cassette)]

@@ -21,7 +21,7 @@ from pyarrow import csv, parquet
 
 from quorum.archive.layout import write
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
-from quorum.testkit.venue.broker import Dividend, Split, time_on
+from quorum.testkit.venue.broker import BrokerDividend, StockSplit, time_on
 from tests.support.realdata import BARS, REAL_DATA
 from tests.support.replay.archives import Row, table
 
@@ -67,7 +67,7 @@ class Market:
     start: int
     end: int
     bars: dict[str, list[Bar]]
-    actions: list[Split | Dividend] = field(default_factory=list)
+    actions: list[StockSplit | BrokerDividend] = field(default_factory=list)
     headlines: list[Headline] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -80,14 +80,14 @@ class Market:
 
     def shares(self, name: str, at: int) -> float:
         """Return the number of shares that one has become by a time."""
-        splits = (x for x in self.actions if isinstance(x, Split) and x.instrument == name)
+        splits = (x for x in self.actions if isinstance(x, StockSplit) and x.instrument == name)
         return float(np.prod([each.new / each.old for each in splits if time_on(each.ex_date) <= at]))
 
     def reinvested(self, name: str, at: int) -> float:
         """Return by what the dividends up to a time have multiplied a holding, if each was reinvested."""
         growth = 1.0
         for each in self.actions:
-            if isinstance(each, Dividend) and each.instrument == name and time_on(each.ex_date) < at:
+            if isinstance(each, BrokerDividend) and each.instrument == name and time_on(each.ex_date) < at:
                 for before in [bar for bar in self.bars[name] if bar.closes < time_on(each.ex_date)][-1:]:
                     growth *= before.close / (before.close - float(each.amount))
         return growth
@@ -196,19 +196,23 @@ def _day(day: date, prices: list[float]) -> Bar:
     return Bar(midnight(day), midnight(day) + NS_PER_DAY, *hours, *(round(each, 2) for each in prices))
 
 
-def _actions(name: str) -> Iterator[Split | Dividend]:
+def _actions(name: str) -> Iterator[StockSplit | BrokerDividend]:
     """Read LEAN's factors. A row has the last day before an action, and the factors until then."""
     if not IS_REAL:
-        yield Split(name, SPLITS[0], 7, 1) if name == STOCKS[0] else Dividend(name, SPLITS[0], Decimal(1), SPLITS[0])
+        yield (
+            StockSplit(name, SPLITS[0], 7, 1)
+            if name == STOCKS[0]
+            else BrokerDividend(name, SPLITS[0], Decimal(1), SPLITS[0])
+        )
         return
     lines = (_LEAN / "factor_files" / f"{name.partition('@')[0].lower()}.csv").read_text().split()
     following = dict(pairwise(utc(bar.start).date() for bar in _days(name)))
     for (day, price, split, close), (_, next_price, next_split, _) in pairwise(line.split(",") for line in lines):
         if ex_date := following.get(date.fromisoformat(day)):
             if (new := round(float(next_split) / float(split))) > 1:
-                yield Split(name, ex_date, new, 1)
+                yield StockSplit(name, ex_date, new, 1)
             elif amount := round(Decimal(close) * (1 - Decimal(price) / Decimal(next_price)), 2):
-                yield Dividend(name, ex_date, amount, ex_date + timedelta(7))
+                yield BrokerDividend(name, ex_date, amount, ex_date + timedelta(7))
 
 
 def _walk(seed: str) -> Iterator[tuple[float, float, float, float]]:

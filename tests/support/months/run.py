@@ -25,8 +25,8 @@ import typer
 from quorum.cli.live.live import live
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.topics import ORDERS, REQUESTS
-from quorum.streams.transports.embedded.store import Store
-from quorum.testkit.venue.server import Request, Response
+from quorum.streams.transports.embedded.store import SqliteStore
+from quorum.testkit.venue.server import HttpRequest, HttpResponse
 from tests.support.months.books import ALERTS, CASES, FEEDS, NAME, NEWS_POLL_NS, URL
 from tests.support.months.machine import Machine
 from tests.support.months.markets import FUNDING_NS, FUNDING_RATE
@@ -69,7 +69,7 @@ class Month:
         self.machine = machine = Machine(min(bars[0].start for bars in market.bars.values()))
         self.world = World(market, self.troubles, lambda: machine.now)
         self.samples: dict[str, list[Sample]] = defaultdict(list)
-        self._store = Store(folder / "paper" / NAME)
+        self._store = SqliteStore(folder / "paper" / NAME)
         self._stopping: threading.Event | None = None
         """The signal of the process that runs."""
         self._busy_until, self._was_suspended = 0, False
@@ -182,7 +182,7 @@ class Month:
         """Let the process run now, and for some seconds more."""
         self._busy_until = max(self._busy_until, self.machine.now + seconds * NS_PER_S)
 
-    def _answer(self, request: Request) -> Response:
+    def _answer(self, request: HttpRequest) -> HttpResponse:
         response, now = self.world.answer(request), self.machine.now
         if request.method != "GET" and "order" in request.path.lower() and response.status < 400:
             self._stay(BUSY_S)

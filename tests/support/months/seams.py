@@ -19,10 +19,10 @@ from urllib.parse import urlsplit
 import msgspec
 
 from quorum.schemas.base import NS_PER_HOUR
-from quorum.testkit.venue.server import Request, Response
+from quorum.testkit.venue.server import HttpRequest, HttpResponse
 from tests.support.months.machine import Machine
 
-Answer = Callable[[Request], Response]
+Answer = Callable[[HttpRequest], HttpResponse]
 
 
 class _Reply:
@@ -30,7 +30,7 @@ class _Reply:
 
     reason, is_redirect = "", False
 
-    def __init__(self, response: Response) -> None:
+    def __init__(self, response: HttpResponse) -> None:
         self.status = self.status_code = response.status
         self.ok = response.status < 400
         self.content = response.body if isinstance(response.body, bytes) else msgspec.json.encode(response.body)
@@ -88,7 +88,7 @@ def _network(machine: Machine, answer: Answer, latency_s: Callable[[], int]) -> 
     def send(method: str, url: str, data: bytes = b"", headers: Mapping[str, str] | None = None, **_: object) -> _Reply:
         machine.require_alive()
         address, named = urlsplit(url), {name.lower(): value for name, value in (headers or {}).items()}
-        response = answer(Request(method, address.path, address.query, named, (data or b"").decode()))
+        response = answer(HttpRequest(method, address.path, address.query, named, (data or b"").decode()))
         machine.require_alive()
         return _Reply(response)
 
@@ -130,10 +130,10 @@ def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
         return connection
 
     return {
-        "quorum.streams.workers.sequencer.entries.Entries._append_backlog": backlog,
+        "quorum.streams.workers.sequencer.entries.JournalNumbering._append_backlog": backlog,
         "quorum.streams.workers.feeds.feed_host.FeedHost._silence": silence,
-        "quorum.streams.transports.embedded.store.Store.append": append,
-        "quorum.streams.transports.embedded.store.Store._connect": connect,
+        "quorum.streams.transports.embedded.store.SqliteStore.append": append,
+        "quorum.streams.transports.embedded.store.SqliteStore._connect": connect,
     }
 
 

@@ -13,11 +13,11 @@ from quorum.schemas import venue
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_S
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.binance.futures import BinanceFutures
-from quorum.testkit.venue.broker import CENT, Broker, Session, Split, stock
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.broker import CENT, Broker, StockSplit, TradingDay, stock
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Faults
-from quorum.testkit.venue.server import Request, Response
-from quorum.testkit.venue.tape import Candle
+from quorum.testkit.venue.server import HttpRequest, HttpResponse
+from quorum.testkit.venue.tape import TapeCandle
 from tests.support.months.books import CASH
 from tests.support.months.markets import VOLUME, Market
 from tests.support.months.trouble import Kind, Trouble
@@ -38,12 +38,12 @@ class World:
         now = self._clock()
         return next((each for each in self._troubles if each.start <= now < each.end and each.kind in kinds), None)
 
-    def answer(self, request: Request) -> Response:
+    def answer(self, request: HttpRequest) -> HttpResponse:
         if request.path == "/alerts":
             self.alerts.append((self._clock(), json.loads(request.body)))
-            return Response(200, {})
+            return HttpResponse(200, {})
         if request.path == "/news":
-            return Response(200, self._news())
+            return HttpResponse(200, self._news())
         if self.during("503"):
             return self.dialect.ERRORS["maintenance"].response()
         if limit := self.during("429"):
@@ -64,7 +64,7 @@ class World:
         resting = (order.placement for order in self.engine.resting.values())
         return [each.trigger_price for each in resting if each.instrument == name and each.trigger_price]
 
-    def _candles(self, name: str, length_s: int, since_s: int) -> list[Candle]:
+    def _candles(self, name: str, length_s: int, since_s: int) -> list[TapeCandle]:
         now, listed = self._clock(), self._true_candles(name, length_s, since_s)
         for trouble in (each for each in self._troubles if each.instrument == name and each.start <= now):
             start_s = trouble.start // NS_PER_S - length_s
@@ -89,20 +89,20 @@ class World:
         return f'<?xml version="1.0" encoding="utf-8"?><rss version="2.0"><channel>{items}</channel></rss>'.encode()
 
 
-def _exchange(market: Market, clock: Callable[[], int]) -> Engine:
+def _exchange(market: Market, clock: Callable[[], int]) -> MatchingEngine:
     terms: dict[str, Any] = {"kind": "perpetual", "quote": "USDT", "lot_size": Decimal("0.001"), "tick_size": CENT}
     terms |= {"taker_bps": Decimal(5), "has_reduce_only": True}
     markets = [venue.Market(instrument=name, base=name[:3], **terms) for name in market.bars]
-    return Engine(markets, {"USDT": Decimal(CASH)}, clock)
+    return MatchingEngine(markets, {"USDT": Decimal(CASH)}, clock)
 
 
-def _broker(market: Market, clock: Callable[[], int]) -> Engine:
+def _broker(market: Market, clock: Callable[[], int]) -> MatchingEngine:
     """Return a cash account, so a rotation can buy only after it has sold."""
-    sessions = [Session(bar.opens, bar.closes) for bar in next(iter(market.bars.values()))]
+    sessions = [TradingDay(bar.opens, bar.closes) for bar in next(iter(market.bars.values()))]
     stocks = [stock(name.partition("@")[0]) for name in market.bars]
     broker = Broker(stocks, {"USD": Decimal(CASH)}, clock, sessions=sessions)
     for action in market.actions:
-        if isinstance(action, Split):
+        if isinstance(action, StockSplit):
             broker.split(*action)
         else:
             broker.dividend(*action)

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import numpy as np
 
-from quorum.replay.cassette.find_questions import Span, record_span
+from quorum.replay.cassette.find_questions import ArchiveSpan, record_span
 from quorum.replay.cassette.gateway import Asked
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.run import Run
-from quorum.replay.settings import Reached, Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions, Reached
 from quorum.reports.pages.results import Summary
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -72,7 +72,7 @@ def replay(rules: Book, root: Path, out: str, *, cassette: str | None = "cassett
     settings: dict[str, object] = {"archive": root / "archive", "out": root / out, "report": False}
     if cassette is not None:
         settings["cassette"] = root / cassette
-    summary = Run(rules, Settings(**{**settings, **changes})).run(lambda _: None)  # type: ignore[arg-type]
+    summary = RunningReplay(rules, BacktestOptions(**{**settings, **changes})).run(lambda _: None)  # type: ignore[arg-type]
     assert isinstance(summary, Summary)
     return summary
 
@@ -86,7 +86,7 @@ def record(
     """Record the answers to every question that a replay would ask."""
     return record_span(
         rules,
-        Span(root / "archive", None, None),
+        ArchiveSpan(root / "archive", None, None),
         root / "cassette",
         RecordedVerdicts(),
         lambda _: None,

@@ -31,7 +31,7 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.storage.log import Log
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from tests.support.replay.memorylog import MemoryLog
 
 START = 1_704_067_200 * NS_PER_S  # 2024-01-01
@@ -153,7 +153,7 @@ def engine_of(book: Book, log: Log, recorded: RecordedVerdicts | None = None) ->
     """Return an engine with every agent that writes to `log`."""
     gateway = ReplayGateway(book, recorded or RecordedVerdicts(), offline_voters(book))
     desk = started(book)
-    return Engine(desk, Host(desk), SimulatedExchange(book), gateway, log)
+    return Engine(desk, CodeHost(desk), SimulatedExchange(book), gateway, log)
 
 
 def replayed(book: Book, market: Market, batch_rows: int = 65_536) -> MemoryLog:

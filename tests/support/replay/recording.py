@@ -16,7 +16,7 @@ from quorum.market.frame import BAR, QUOTE, TRADE, Floats
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.storage.log import FileLog
@@ -33,7 +33,7 @@ class ReplayResult(NamedTuple):
     lines: dict[str, list[bytes]]
     saved: bytes
     """The checkpoint at the end."""
-    coverage: dict[str, Coverage]
+    coverage: dict[str, AnswerCoverage]
 
 
 def record(root: Path, book: Book, market: Market, voters: Mapping[str, Voter] | None = None) -> Path:

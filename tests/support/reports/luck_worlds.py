@@ -8,7 +8,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.market.frame import Floats
-from quorum.reports.luck.sharpe import Record, probabilistic_sharpe
+from quorum.reports.luck.sharpe import ReturnStatistics, probabilistic_sharpe
 from quorum.reports.luck.significance import LEVEL, edges_of, judge
 
 YEAR, TRIALS = 365, 50
@@ -64,5 +64,5 @@ def claims(world: World, strength: float, days: int, seed: int) -> tuple[bool, b
     shown, chosen = (returns[:, [best]], 0) if world.is_hidden else (returns, best)
     verdict = judge(shown, chosen, TRIALS, YEAR, market)
     deflated = verdict.figures.deflated_sharpe if verdict.figures else 0.0
-    naive = probabilistic_sharpe(Record.of(returns[:, best]))
+    naive = probabilistic_sharpe(ReturnStatistics.of(returns[:, best]))
     return verdict.finding == "skill", deflated >= 1 - LEVEL, naive >= 1 - LEVEL

@@ -14,7 +14,7 @@ from quorum.market.frame import Frame
 from quorum.replay.settings import Sources
 from quorum.research.books import changed_settings
 from quorum.research.experiments.sweep import SharedData
-from quorum.research.frames.archive import Frames
+from quorum.research.frames.archive import FrameArchive
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.storage.book.files import build_book
@@ -99,7 +99,7 @@ def random_books(seed: int, folder: Path) -> Iterator[tuple[SharedData, Book]]:
         return build_book(*changed_settings(book, rule, None, changes, archive))
 
     markets = [_bars(draw, symbol, times, has_holes=len(symbols) > 1 or random.random() < 0.3) for symbol in symbols]
-    frames = Frames(pa.concat_tables(bars for bars, _ in markets), None, build)
+    frames = FrameArchive(pa.concat_tables(bars for bars, _ in markets), None, build)
     if kind == "weights":
         frames.add_weights(_weights(draw, symbols, times, markets[0][0]))
     else:

@@ -8,7 +8,7 @@ from contextlib import closing
 from typing import Any
 
 from quorum.replay.settings import Sources
-from quorum.reports.measures.sweep_outcomes import Outcome, Setting
+from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome
 from quorum.research.experiments.sweep import Build, ask_models
 from quorum.research.experiments.sweep_runner import Sweeper, local_pool
 from quorum.schemas.book.parse import parse_book
@@ -16,7 +16,7 @@ from quorum.schemas.book.parse import parse_book
 
 def sweep(
     data: dict[str, Any], settings: Sequence[Setting], sources: Sources, workers: int, build: Build = parse_book
-) -> list[Outcome]:
+) -> list[SweepOutcome]:
     """Return the outcome of each setting."""
     sweeper = Sweeper(data, settings, sources, build)
     with closing(local_pool(workers)) as pool:

@@ -239,7 +239,7 @@ class Checker:
         """Return whether the book works through a backlog, in which it follows no target."""
         return self._now < self._freshness.old_until
 
-    def is_spent(self) -> bool:
+    def is_locked_out(self) -> bool:
         """Return whether no entry can be approved: the daily limit is reached, or equity is not positive."""
         most = self.limits["max_orders_per_day"]
         is_used_up = most is not None and self._approved_today[self._now // NS_PER_DAY] >= most

@@ -25,7 +25,7 @@ from quorum.schemas.events.control import (
     ClockTicked,
 )
 from quorum.schemas.topics import TOPICS
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from tests.support.simulation.accounts import Violation
 from tests.support.simulation.breakers import ignored_actions, needless_halts
 from tests.support.simulation.changes import ChangeChecker
@@ -118,7 +118,7 @@ class Observer:
 def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> list[Event]:
     """Replay a scenario, and return the events in the order in which they were logged."""
     observer, desk, frame = Observer(scenario.seed), started(scenario.book), scenario.frame
-    engine = observer.engine = Engine(desk, Host(desk), SimulatedExchange(desk.book), gateway, observer)
+    engine = observer.engine = Engine(desk, CodeHost(desk), SimulatedExchange(desk.book), gateway, observer)
     inputs = sorted(scenario.inputs, key=lambda each: each.observed_at)
     for _ in engine.run((frame.cut(lo, lo + frame_rows) for lo in range(0, len(frame), frame_rows)), inputs):
         pass

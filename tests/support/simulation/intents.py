@@ -210,5 +210,8 @@ class Intents:
     def _blocked(instrument: str, checker: Checker) -> bool:
         """Return whether a proposal would be refused for a temporary reason."""
         return (
-            checker.halted(instrument) or checker.is_busy(instrument) or checker.is_spent() or checker.is_catching_up()
+            checker.halted(instrument)
+            or checker.is_busy(instrument)
+            or checker.is_locked_out()
+            or checker.is_catching_up()
         )

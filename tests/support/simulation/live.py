@@ -43,7 +43,7 @@ from quorum.schemas.events.verdicts import (
     QuestionAsked,
 )
 from quorum.schemas.signing import signed_part
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.host.loading import load_file
 from tests.support.agents.invariants import HOSTILE, Witness
 from tests.support.simulation.edits import SPARE, edited
@@ -70,7 +70,7 @@ class LiveHost:
         self._book = scenario.book
         self._frame = scenario.frame
         self._running = RunningBook(scenario.book.name)
-        self._follower = Follower(scenario.book.name, load=load_file)
+        self._follower = StrategyFollower(scenario.book.name, load=load_file)
         self._witness: Witness | None = None
         self._models = Candidates(scenario)
         self._exchange = SimulatedExchange(scenario.book)
@@ -141,7 +141,7 @@ class LiveHost:
         self._running.restore(saved)
         assert self._running.snapshot() == saved
         if saved := self._follower.snapshot():
-            self._follower = Follower(self._book.name, load=load_file)
+            self._follower = StrategyFollower(self._book.name, load=load_file)
             assert self._follower.restore(saved)
 
     def _tick(self) -> None:

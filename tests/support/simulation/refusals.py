@@ -138,7 +138,7 @@ REASONS: dict[str, Callable[[TradeRejected, Checker], object]] = {
     "price below one tick": _is_below_one_tick,
     "volatility is not measured yet": _measures_volatility,
     "the price stands still": lambda _, checker: checker.book.risk.sizing != "fixed_fraction",
-    "too many orders": lambda _, checker: checker.is_spent(),
+    "too many orders": lambda _, checker: checker.is_locked_out(),
     "no equity is left": lambda _, checker: checker.accounts.equity() <= 0,
     "too many open orders": _has_too_many_orders,
     "waiting for an exit to make room": _is_room_being_made,

@@ -11,7 +11,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.host.loading import load_file
 
 
@@ -20,7 +20,7 @@ class LiveBook:
 
     def __init__(self, book: Book, now: int) -> None:
         self.book, self.now, self.seq = book, now, 0
-        self.running, self.follower = RunningBook(book.name), Follower(book.name, load=load_file)
+        self.running, self.follower = RunningBook(book.name), StrategyFollower(book.name, load=load_file)
         self.emitted: list[Event] = []
         self.command(BookChangeRequested, settings=settings_of(book))
         self.answer()
@@ -30,7 +30,7 @@ class LiveBook:
         first = len(self.emitted)
         self.running.restore(self.running.snapshot())
         if saved := self.follower.snapshot():
-            self.follower = Follower(self.book.name, load=load_file)
+            self.follower = StrategyFollower(self.book.name, load=load_file)
             assert self.follower.restore(saved)
         for event in events:
             self._append(event)

@@ -7,13 +7,13 @@ from typing import Any
 import msgspec
 
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
-from quorum.testkit.venue.server import Dialect
+from quorum.testkit.venue.server import ExchangeApi
 from tests.support.pinned import pinned
 
 LIMITS = dict.fromkeys(("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 10**6)
-KEYS = {"QUORUM_VENUE_BINANCE_KEY": Dialect.key, "QUORUM_VENUE_BINANCE_SECRET": Dialect.secret}
+KEYS = {"QUORUM_VENUE_BINANCE_KEY": ExchangeApi.key, "QUORUM_VENUE_BINANCE_SECRET": ExchangeApi.secret}
 REAL_BOOK: dict[str, Any] = pinned(
     {
         "name": "real",
@@ -27,5 +27,5 @@ REAL_BOOK: dict[str, Any] = pinned(
 
 def with_account(book: Book, name: str = "", **settings: object) -> Book:
     """Return the book with an account at the venue of its first instrument."""
-    account = msgspec.convert({"exchange": "binance", **LIMITS, **settings}, Account)
+    account = msgspec.convert({"exchange": "binance", **LIMITS, **settings}, AccountSettings)
     return msgspec.structs.replace(book, name=name or book.name, accounts={venue_of(book.instruments[0].id): account})

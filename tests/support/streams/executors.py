@@ -23,17 +23,17 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from quorum.streams.transports.raw_records import Record
-from quorum.testkit.conformance.player import Settings
+from quorum.streams.transports.raw_records import RawRecord
+from quorum.testkit.conformance.player import ConformanceSettings
 from quorum.testkit.conformance.script import play
-from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
-from quorum.testkit.conformance.transcript import Reply, Transcript
+from quorum.testkit.conformance.stage import QUOTE_EVERY_S, ConformanceStage
+from quorum.testkit.conformance.transcript import ExecutorReport, Transcript
 from tests.support.replay.market import book_of
 
 BOOK = msgspec.structs.replace(book_of(instruments=1), name="kit")
 LOT = BOOK.instruments[0].lot_size
 T0 = 1_700_000_000 * NS_PER_S
-SETTINGS = Settings(price=Decimal(100), wait_s=4, start_s=4, burst=4)
+SETTINGS = ConformanceSettings(price=Decimal(100), wait_s=4, start_s=4, burst=4)
 
 
 class Honest:
@@ -204,7 +204,7 @@ class Honest:
         self.out.append((self.key, value, partition))
 
 
-class MemoryStage(Stage):
+class MemoryStage(ConformanceStage):
     """Runs the script against an executor in memory; time advances with the quotes."""
 
     def __init__(self, executor: Honest, book: Book = BOOK) -> None:
@@ -228,8 +228,8 @@ class MemoryStage(Stage):
             self.quote()
             self.executor.now += int(QUOTE_EVERY_S * NS_PER_S)
             for key, value, partition in self.executor.out[len(self.seen.replies) :]:
-                record = Record("paper-fills", partition, len(self.seen.replies), self.now() // 1_000_000, value)
-                self.seen.read(Reply(record, key, self.now()))
+                record = RawRecord("paper-fills", partition, len(self.seen.replies), self.now() // 1_000_000, value)
+                self.seen.read(ExecutorReport(record, key, self.now()))
 
 
 def played_to(executor: Honest) -> Transcript:

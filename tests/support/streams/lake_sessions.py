@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
@@ -20,7 +20,7 @@ from quorum.storage.log import FileLog
 from quorum.streams.transports.embedded import archiver
 from quorum.streams.transports.embedded.segment_writer import write_segment
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka.wire import BY_BOOK, Position, frame_headers
+from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig
 
@@ -36,7 +36,7 @@ def topics_of(rig: Rig) -> Topics:
 
 
 def record(topic: str, offset: int, event: Event) -> KafkaRecord:
-    headers = frame_headers(Position(seqs={event.book: event.seq}), 1) if topic == "journal" else []
+    headers = frame_headers(SequencerCheckpoint(seqs={event.book: event.seq}), 1) if topic == "journal" else []
     return KafkaRecord(offset, event.observed_at // 10**6, 1, event.key.encode(), packed(headers), encode(event))
 
 
@@ -47,7 +47,7 @@ def partition_for(topic: str) -> int:
 def cluster_lake(folder: Path, topics: Topics) -> Path:
     """Archive each topic in up to three segments, as if it were on Kafka."""
     for topic, events in topics.items():
-        archived = Chain(FolderStore(folder), topic, partition_for(topic))
+        archived = ManifestChain(FolderStore(folder), topic, partition_for(topic))
         for lo, hi in pairwise(sorted({len(events) * n // 3 for n in range(4)})):
             archived.commit(lo, hi, [record(topic, n, events[n]) for n in range(lo, hi)])
     return folder
@@ -58,7 +58,7 @@ def paper_lake(folder: Path, rig: Rig) -> Path:
     with pytest.MonkeyPatch.context() as patch:
         for name, value in small.items():
             patch.setattr(archiver, name, value)
-        list(archiver.Archiver(rig.log, lambda: rig.now, str(folder)).steps())
+        list(archiver.EmbeddedArchiver(rig.log, lambda: rig.now, str(folder)).steps())
     return folder
 
 

@@ -12,10 +12,10 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.runtime import live
 from quorum.streams.workers.desk.bookhost import BookHost
-from quorum.streams.workers.sequencer.entries import Entries
+from quorum.streams.workers.sequencer.entries import JournalNumbering
 from tests.support.agents.builders import make_input
 
 
@@ -23,7 +23,7 @@ class LiveBook(BookHost):
     def __init__(self, book: Book, later_code: Sequence[Code] = (), minute: int = 0) -> None:
         super().__init__(book.name)
         self.journal: list[Event] = []
-        self._entries, self._load = Entries(), live((*book.code, *later_code))
+        self._entries, self._load = JournalNumbering(), live((*book.code, *later_code))
         self.restart_strategy()
         begin = make_input(BookChangeRequested, minute, book.name, operator="ann", settings=settings_of(book))
         self.send(replace(begin, id="begin"))
@@ -34,7 +34,7 @@ class LiveBook(BookHost):
         return self.running.desk
 
     def restart_strategy(self, snapshot: bytes = b"") -> None:
-        self.follower = Follower(self.name, load=self._load)
+        self.follower = StrategyFollower(self.name, load=self._load)
         assert not snapshot or self.follower.restore(snapshot)
 
     def send(self, *events: Event) -> list[Event]:

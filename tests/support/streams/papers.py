@@ -21,7 +21,7 @@ from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.storage.log import JOURNAL
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.streams.workers.paper.account import Order
 from tests.support.replay.exchange_cases import IDS, Case
 from tests.support.replay.market import Market, book_of
@@ -83,7 +83,7 @@ def replayed(seed: int, minutes: int = 400, *, engine: type[Engine] = LiveOrder,
     book, market, log = msgspec.structs.replace(book_of(), name=name), Market(seed, minutes), MemoryLog()
     exchange = RecordingExchange(book)
     gateway = ReplayGateway(book, RecordedVerdicts(), offline_voters(book))
-    host = engine(desk := Desk(book), Host(desk), exchange, gateway, log)
+    host = engine(desk := Desk(book), CodeHost(desk), exchange, gateway, log)
     for _ in host.run(market.frames(), market.inputs):
         pass
     others = {entry.seq: entry for entry in map(decode_own, log.lines[JOURNAL])}

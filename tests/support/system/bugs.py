@@ -123,8 +123,8 @@ BUGS = {
         "venue",
         28,
         "streams.workers.executor.driver",
-        "result = m.Failure(str(result) if",
-        "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
+        "result = m.VenueFailure(str(result) if",
+        "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.VenueFailure(str(result) if",
     ),
     "no-fencing-at-venue": Bug(
         "venue", 3, "streams.workers.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'

@@ -50,14 +50,14 @@ from quorum.schemas.topics import (
     identity,
 )
 from quorum.storage.log import DERIVED_TOPICS
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.runtime import live
 from quorum.streams.transports.kafka import wire
 from quorum.streams.transports.kafka.records import entries_of, position_of, read_own
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.workers.lake.restore import record_of
 from quorum.streams.workers.paper.account import PaperBook
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.invariants import check_lives, check_placements
 from tests.support.simulation.checker import violations
 from tests.support.system.kafka.broker import Broker
@@ -140,7 +140,7 @@ class BookChecks:
         self.book = book
         self._topics = topics
         self._running, self._paper = RunningBook(book.name), PaperBook(book.name, is_live=True)
-        self._follower = Follower(book.name, load=live(book.code))
+        self._follower = StrategyFollower(book.name, load=live(book.code))
         self.entries: list[Event] = []
         self.log: list[Event] = []
         """Each entry, followed by the events that it leads to."""
@@ -198,7 +198,7 @@ class BookChecks:
             raise ViolationError("duplicated", f"the journal of {name} has {identity(twice)} twice")
         letters = {letter.position: letter.reason for _, letter in self._topics.records[DEAD_LETTERS]}
         keys = {name, *self.book.text.keys, *(instrument.id for instrument in self.book.instruments)}
-        read = position_of(self._topics.of(self.book, JOURNAL)[-1][0]) or wire.Position()
+        read = position_of(self._topics.of(self.book, JOURNAL)[-1][0]) or wire.SequencerCheckpoint()
         for topic in INPUTS:
             for message, event in self._topics.records[topic]:
                 place = f"{topic}/{message.partition()}/{message.offset()}"
@@ -262,7 +262,7 @@ class BookChecks:
         if missing := set(self._answers).difference(found):
             yield "lost", f"fills lacks {min(missing).decode()}"
 
-    def venue(self, engine: Engine) -> Missing:
+    def venue(self, engine: MatchingEngine) -> Missing:
         """Check that book and venue agree, that a stop protects the position, and that the account's limit has held."""
         orders, fills = self._topics.events(self.book, ORDERS), self._topics.events(self.book, FILLS)
         reports: list[tuple[Message, ExecutorReported]] = self._topics.of(self.book, EXECUTORS)

@@ -25,7 +25,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.schemas.wire import headers_of, key_of
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import FAULTS, Call, Faults
 from tests.support.simulation.accounts import PAIRS
 from tests.support.system.kafka.broker import Broker
@@ -64,7 +64,7 @@ class Errors:
 class Senders:
     """Feeds and operators. They retry until Kafka has their record, so the simulation appends it directly."""
 
-    def __init__(self, broker: Broker, plan: Plan, errors: Errors, engine: Engine) -> None:
+    def __init__(self, broker: Broker, plan: Plan, errors: Errors, engine: MatchingEngine) -> None:
         self._broker, self._kernel, self._plan, self._errors, self._engine = broker, broker.kernel, plan, errors, engine
         self._prices = {each.id: PAIRS.get(each.id, 5_000.0) for book in plan.books for each in book.instruments}
         self._sent = 0

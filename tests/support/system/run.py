@@ -23,7 +23,7 @@ from quorum.streams.hosting.agent_parts import DeskPart, StrategyPart
 from quorum.streams.supervisor.monitoring.logs import extra_fields
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.strategy.process import FollowerProcess
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Faults
 from tests.support.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
 from tests.support.system.kafka.broker import Broker
@@ -67,7 +67,9 @@ class Simulation:
         self.kernel = kernel = Kernel(seed, self.plan.doze_s)
         self.broker = Broker(kernel, self.plan.latency_s)
         self._errors = errors = Errors(kernel, self.plan)
-        self._venue = Faults(Engine([MARKET], {MARKET.quote: self.plan.books[-1].cash}, lambda: kernel.now), seed=seed)
+        self._venue = Faults(
+            MatchingEngine([MARKET], {MARKET.quote: self.plan.books[-1].cash}, lambda: kernel.now), seed=seed
+        )
         self._store = RemoteStore(kernel, errors)
         self._providers = {book.name: Provider(kernel, errors) for book in self.plan.books}
         self._topics = Topics(self.broker)

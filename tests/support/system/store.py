@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 from zlib import crc32
 
-from quorum.connectors.store.protocol import Level, Listed, Names, checked
+from quorum.connectors.store.protocol import Level, ListedObject, Names, checked
 from quorum.schemas.errors import StoreError
 
 T = TypeVar("T")
@@ -43,10 +43,10 @@ class MemoryStore:
     def delete(self, key: str) -> None:
         self._call("delete", lambda: self.objects.pop(checked(self.where, key), None))
 
-    def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
-        def find() -> Iterator[Listed]:
+    def list(self, prefix: str, after: str = "") -> Iterator[ListedObject]:
+        def find() -> Iterator[ListedObject]:
             found = [(key, data) for key, data in self.objects.items() if key.startswith(prefix) and key > after]
-            return (Listed(key, len(data), str(crc32(data))) for key, data in sorted(found))
+            return (ListedObject(key, len(data), str(crc32(data))) for key, data in sorted(found))
 
         return self._call("list", find)
 

@@ -22,7 +22,7 @@ from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.paper.account import PaperBook
@@ -88,7 +88,7 @@ def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
     """Continue from every state: the strategy must arrive at the targets that the journal has."""
     journal = _of(book, events[JOURNAL], Event)
     for saved in _of(book, events[STRATEGY_STATES], StateSaved):
-        follower, where = Follower(book), f"{book}: the strategy's state at entry {saved.seq}"
+        follower, where = StrategyFollower(book), f"{book}: the strategy's state at entry {saved.seq}"
         if not HostedBook(book, follower).restore(saved):
             yield f"{where} cannot be read"
             continue

@@ -12,7 +12,7 @@ from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.records import records_in
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
-from quorum.testkit.venue.server import Request
+from quorum.testkit.venue.server import HttpRequest
 
 ROOT = Path(__file__).parents[3]
 RECORDINGS = ROOT / "tests" / "golden" / "releases"
@@ -32,7 +32,7 @@ class Call(msgspec.Struct, frozen=True):
     """A request that changed the account at the venue, and its time in ns."""
 
     at: int
-    request: Request
+    request: HttpRequest
 
 
 class Outside(msgspec.Struct, frozen=True):

@@ -37,7 +37,7 @@ from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.agents.builders import BTC, ETH, TRADING_RULES, bar, news
 from tests.support.connectors.venues.rig import PRICE, SPOT
 from tests.support.integration.lakes import PLACES, behind
@@ -101,7 +101,7 @@ class Upgrade(VenueSession):
         self.engine.clock = time.time_ns
         self._minute = 0
 
-    def answer(self, request: Request) -> Response | None:
+    def answer(self, request: HttpRequest) -> HttpResponse | None:
         if request.method != "GET":
             self.calls.append(Call(time.time_ns(), request))
         return super().answer(request)

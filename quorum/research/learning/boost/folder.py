@@ -11,8 +11,8 @@ import numpy as np
 from quorum.connectors.files.code import read_source
 from quorum.connectors.files.consent import admit, vouch_for
 from quorum.connectors.files.untrusted_paths import file_sha256
-from quorum.research.learning.boost.train import Examples, Period, hit_rate
-from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
+from quorum.research.learning.boost.train import Examples, WalkForwardPeriod, hit_rate
+from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
 from quorum.research.learning.data.runs import round_trip_bps
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -40,7 +40,9 @@ def untrained_rule(out: Path) -> Code:
     return untrained
 
 
-def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:
+def save(
+    out: Path, source: str, book: Book, examples: Examples, periods: Sequence[WalkForwardPeriod], seed: int
+) -> None:
     """Write a trained boosted-tree strategy into `out`: its Python `source`, its models and their model card.
 
     Earlier ones are replaced, and their backtest is removed.
@@ -70,7 +72,7 @@ def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequen
         new.publish()
 
 
-def hit_rates(examples: Examples, periods: Sequence[Period]) -> tuple[Metric, Metric]:
+def hit_rates(examples: Examples, periods: Sequence[WalkForwardPeriod]) -> tuple[Measurement, Measurement]:
     """Return the accuracy of the models in consecutive periods, and that of always predicting a rise."""
     rows = slice(periods[0].rows.start, periods[-1].rows.stop)
     predicted = np.concatenate([each.predicted_bps for each in periods])

@@ -17,7 +17,7 @@ from quorum.archive.reader.archive import Archive
 from quorum.market.frame import Floats
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.feature_table import FEATURES, FeatureRows
-from quorum.research.learning.card import Metric
+from quorum.research.learning.card import Measurement
 from quorum.schemas.errors import ArchiveError
 from quorum.series import bars as b
 from quorum.series.define import Bar
@@ -59,7 +59,7 @@ class Examples(NamedTuple):
         return sha256(self.features.tobytes() + self.return_bps.tobytes()).hexdigest()
 
 
-class Period(NamedTuple):
+class WalkForwardPeriod(NamedTuple):
     """One walk-forward period: the model trained on the data before it, and that model's predictions within it.
 
     The last period begins after the data ends, so it has no predictions.
@@ -86,7 +86,7 @@ def examples_of(features: FeatureRows, archive: Archive, horizon_bars: int) -> E
     return Examples(features.names, now[:, FEATURES], now[:, b.TIME], then[:, b.TIME], return_bps, horizon_bars, prices)
 
 
-def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[Period]:
+def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[WalkForwardPeriod]:
     """Train a model for each of `folds` test periods, on the outcomes known before it, and yield the periods.
 
     They cover the later half of the examples. A last one has a model trained on all examples. Raises ArchiveError if
@@ -104,7 +104,7 @@ def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[Period]:
         known, rows = examples.known_at < since, slice(*examples.at.searchsorted([since, until]))
         model = _fit(examples, known, seed)
         predicted = np.asarray(model.predict(examples.features[rows])) if rows.stop > rows.start else np.empty(0)
-        yield Period(float(since), model.model_to_string(), int(known.sum()), rows, predicted)
+        yield WalkForwardPeriod(float(since), model.model_to_string(), int(known.sum()), rows, predicted)
 
 
 def _fit(examples: Examples, known: np.ndarray, seed: int) -> lightgbm.Booster:
@@ -116,12 +116,12 @@ def _fit(examples: Examples, known: np.ndarray, seed: int) -> lightgbm.Booster:
     return lightgbm.train(PARAMETERS | {"seed": seed, "min_data_in_leaf": leaf}, data, TREES)
 
 
-def hit_rate(examples: Examples, rows: slice, predicted: Floats) -> Metric:
+def hit_rate(examples: Examples, rows: slice, predicted: Floats) -> Measurement:
     """Return how often the predicted direction was right, with an interval that allows for overlapping horizons."""
     moves = np.sign(examples.return_bps[rows])
     moved = moves != 0
     if not moved.any():
-        return Metric(0.5, 0.0, 1.0, 0)
+        return Measurement(0.5, 0.0, 1.0, 0)
     rate = float(np.mean((predicted > 0)[moved] == (moves > 0)[moved]))
     size = effective_size(examples.at[rows][moved].astype(np.int64), examples.known_at[rows][moved].astype(np.int64))
-    return Metric(rate, *wilson(rate, size), int(moved.sum()))
+    return Measurement(rate, *wilson(rate, size), int(moved.sum()))

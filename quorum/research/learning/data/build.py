@@ -14,7 +14,7 @@ from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display import formats
 from quorum.market.frame import Frame
 from quorum.research.learning.data.concepts import concept_examples
-from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
+from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, TrainingExample, write_examples
 from quorum.research.learning.data.headlines import headline_examples
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
 from quorum.research.learning.data.splitting import default_starts, split_examples
@@ -44,12 +44,12 @@ class Recipe(NamedTuple):
     """Start of the validation and of the test period; by default, each has a tenth of the dated examples."""
 
 
-def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = lambda: None) -> Manifest:
+def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = lambda: None) -> ExamplesManifest:
     """Write a new folder of examples. Raises ArchiveError, and writes nothing, if a split would be empty."""
     check_new(out)
     runs = [_with_full_log(root) for root in recipe.runs]
     recipe = recipe._replace(horizon_ms=recipe.horizon_ms or _horizon_ms([run.book() for run in runs]))
-    found: list[Example | None] = []
+    found: list[TrainingExample | None] = []
     sources: dict[str, str] = {}
     for path in recipe.labeled:
         source = file_sha256(path)[:SOURCE_DIGITS]
@@ -79,7 +79,7 @@ def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = la
             )
         if split != "test":
             splits[split] = [replace(example, request=None) for example in splits[split]]
-    manifest = Manifest(
+    manifest = ExamplesManifest(
         horizon_ms=recipe.horizon_ms,
         sources=sources,
         validation_from=validation_from,
@@ -101,7 +101,7 @@ def _horizon_ms(books: Sequence[Book]) -> int:
     return max([60 * MS_PER_MIN, *between_ms])
 
 
-def _of_run(run: RunDir, source: str, recipe: Recipe) -> Iterator[Example | None]:
+def _of_run(run: RunDir, source: str, recipe: Recipe) -> Iterator[TrainingExample | None]:
     if recipe.teacher:
         yield from teacher_examples(run, source, recipe.teacher)
         return

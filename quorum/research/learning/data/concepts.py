@@ -13,7 +13,7 @@ import numpy as np
 from quorum import indicators as ta
 from quorum.indicators.ranges import ACCUMULATION, DISTRIBUTION, MANIPULATION
 from quorum.market.frame import BAR, Frame
-from quorum.research.learning.data.examples import Example
+from quorum.research.learning.data.examples import TrainingExample
 from quorum.schemas.base import NS_PER_S
 from quorum.strategies.indicator_columns import IndicatorColumns
 
@@ -38,7 +38,7 @@ Lesson = tuple[str, str] | None
 _SIDES = {1.0: "bullish", -1.0: "bearish", 0.0: "none"}
 
 
-def concept_examples(frames: Iterable[Frame], bar_s: int, source: str) -> Iterator[Example]:
+def concept_examples(frames: Iterable[Frame], bar_s: int, source: str) -> Iterator[TrainingExample]:
     """Yield training examples that ask about smart-money concepts (SMC) in a bar, answered by Quorum's indicators.
 
     Only bars of `bar_s` seconds are used. `source` is the digest of the run that the data comes from.
@@ -59,12 +59,14 @@ def concept_examples(frames: Iterable[Frame], bar_s: int, source: str) -> Iterat
                     yield from _examples(last, now, source, frame.id(rows.item(i)), frame.observed_at.item(rows[i]))
 
 
-def _examples(last: Row, now: Row, source: str, event: str, at: int) -> Iterator[Example]:
+def _examples(last: Row, now: Row, source: str, event: str, at: int) -> Iterator[TrainingExample]:
     bar = f"Bar: high {now['high']:.8g}, low {now['low']:.8g}, close {now['close']:.8g}."
     for concept in CONCEPTS:
         if lesson := concept(last, now):
             prompt, answer = f"{bar} {lesson[0]}\nAnswer:", f" {lesson[1]}"
-            yield Example(kind="concept", prompt=prompt, answer=answer, source=source, events=(event,), at=at, until=at)
+            yield TrainingExample(
+                kind="concept", prompt=prompt, answer=answer, source=source, events=(event,), at=at, until=at
+            )
 
 
 def _gap(_: Row, now: Row) -> Lesson:

@@ -25,7 +25,7 @@ MANIFEST = "manifest.json"
 _ACTIONS = {token: action for action, token in VOTES.items()}
 
 
-class Example(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class TrainingExample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One training example for a language model: a prompt, the answer to learn, and where both came from."""
 
     kind: Kind
@@ -56,7 +56,7 @@ class Example(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return _ACTIONS[self.answer]
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+class ExamplesManifest(msgspec.Struct, frozen=True, kw_only=True):
     """The sources, split times, counts and digests of a folder of training examples. Equal inputs give equal bytes."""
 
     form: str = FORM
@@ -77,7 +77,9 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         return sha256(msgspec.json.encode(self)).hexdigest()
 
 
-def write_examples(out: Path, splits: Mapping[Split, Sequence[Example]], manifest: Manifest) -> Manifest:
+def write_examples(
+    out: Path, splits: Mapping[Split, Sequence[TrainingExample]], manifest: ExamplesManifest
+) -> ExamplesManifest:
     """Write a folder of examples, and return the manifest with their counts and digests."""
     counts, digests = {}, {}
     with NewFolder(out, (MANIFEST, *(f"{split}.jsonl" for split in SPLITS))) as new:
@@ -93,10 +95,10 @@ def write_examples(out: Path, splits: Mapping[Split, Sequence[Example]], manifes
     return manifest
 
 
-def read_manifest(folder: Path) -> Manifest:
+def read_manifest(folder: Path) -> ExamplesManifest:
     """Read the manifest of a folder. Raises ArchiveError if this release has not written it."""
     try:
-        manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=Manifest)
+        manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=ExamplesManifest)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         raise ArchiveError(f"{folder}: is not a folder of examples; make one with `quorum models train data`") from None
     if manifest.form != FORM:
@@ -104,18 +106,18 @@ def read_manifest(folder: Path) -> Manifest:
     return manifest
 
 
-def read_split(folder: Path, split: Split) -> list[Example]:
+def read_split(folder: Path, split: Split) -> list[TrainingExample]:
     """Read the examples of a split. Raises ArchiveError if its file has changed."""
     manifest, path = read_manifest(folder), folder / f"{split}.jsonl"
     data = path.read_bytes()
     if sha256(data).hexdigest() != manifest.sha256.get(split):
         raise ArchiveError(f"{path}: has changed since it was written; run `quorum models train data` again")
-    return msgspec.json.Decoder(Example).decode_lines(data)
+    return msgspec.json.Decoder(TrainingExample).decode_lines(data)
 
 
-def sample(examples: Sequence[Example], most: Mapping[Kind, int]) -> list[Example]:
+def sample(examples: Sequence[TrainingExample], most: Mapping[Kind, int]) -> list[TrainingExample]:
     """Thin out training examples: keep at most `most[kind]` of each kind, evenly spaced. Other kinds are kept whole."""
-    chosen: list[Example] = []
+    chosen: list[TrainingExample] = []
     for kind in KINDS:
         found = [example for example in examples if example.kind == kind]
         count = min(len(found), most.get(kind, len(found)))

@@ -10,7 +10,7 @@ import msgspec
 
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
 from quorum.connectors.voters.finance.features import tokens
-from quorum.research.learning.data.examples import Example, Split
+from quorum.research.learning.data.examples import Split, TrainingExample
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action
 
@@ -52,7 +52,7 @@ def split_of(text: str) -> Split:
     return "test" if is_held_out(text) else "validation" if fold(text, 1) == fold(text, 2) == 0 else "train"
 
 
-def headline_examples(path: Path, source: str, until: int) -> Iterator[Example]:
+def headline_examples(path: Path, source: str, until: int) -> Iterator[TrainingExample]:
     """Yield a training example for each line of a JSON Lines file, such as `{"text": "…", "label": "bullish"}`.
 
     Each gets `source`, the file's digest, and `until`, the time in ns by which its label was known. Raises ArchiveError
@@ -70,7 +70,7 @@ def headline_examples(path: Path, source: str, until: int) -> Iterator[Example]:
                 f" {', '.join(ACTIONS)}"
             ) from None
         prompt, texts = short_prompt(None, [line.text]), (line.text,)
-        yield Example(
+        yield TrainingExample(
             kind="headline",
             prompt=prompt,
             answer=answer,

@@ -12,7 +12,7 @@ from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt, shown
 from quorum.market.calendar import calendars, clocks
 from quorum.market.frame import BAR, Frame
-from quorum.research.learning.data.examples import Example, Kind
+from quorum.research.learning.data.examples import Kind, TrainingExample
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import ArchiveError
@@ -54,7 +54,7 @@ def opening_gaps(frames: Iterable[Frame]) -> dict[str, float]:
 
 def outcome_examples(
     run: RunDir, source: str, horizon_ns: int, frames: Iterable[Frame] = ()
-) -> Iterator[Example | None]:
+) -> Iterator[TrainingExample | None]:
     """Yield each question with the action that would have paid after costs, or None if its outcome is unknown.
 
     The later price is that of the first question after the horizon, so both prices cite a market event. The
@@ -88,7 +88,7 @@ def outcome_examples(
             yield replace(example, return_pct=return_pct, cost_pct=cost_pct)
 
 
-def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example]:
+def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[TrainingExample]:
     """Yield a training example for each first-round answer that the model `teacher` gave in a run, for distillation.
 
     Abstentions are skipped. Raises ArchiveError if the run did not ask that model.
@@ -116,8 +116,8 @@ def _price(request: VerdictRequested) -> PricePart:
 
 def _example(
     kind: Kind, request: VerdictRequested, action: Action, source: str, events: Sequence[str], until: int
-) -> Example:
-    return Example(
+) -> TrainingExample:
+    return TrainingExample(
         kind=kind,
         prompt=short_prompt(*shown(as_shown(request))),
         answer=VOTES[action],
@@ -147,16 +147,16 @@ def round_trip_bps(book: Book, instrument: Instrument, price: float) -> float:
     return bps + 2 * max(10_000 * float(costs.min_fee) / notional - commission_bps, 0.0)
 
 
-def explanation_examples(run: RunDir, source: str) -> Iterator[Example]:
+def explanation_examples(run: RunDir, source: str) -> Iterator[TrainingExample]:
     """Yield training examples that teach a model to explain a run's trading decisions.
 
     There is one for each proposed trade, and one for each trade that a risk limit rejected or reduced.
     """
 
-    def example(facts: str, question: str, answer: str, *events: Event) -> Example:
+    def example(facts: str, question: str, answer: str, *events: Event) -> TrainingExample:
         at = max(event.observed_at for event in events)
         prompt, ids = f"{facts}\n{question}\nAnswer:", tuple(event.id for event in events)
-        return Example(
+        return TrainingExample(
             kind="explanation", prompt=prompt, answer=f" {answer}", source=source, events=ids, at=at, until=at
         )
 

@@ -15,7 +15,7 @@ import numpy as np
 from quorum.agents.text.similarity import DIMENSIONS, sketch
 from quorum.connectors.voters.finance.features import tokens
 from quorum.market.frame import Floats
-from quorum.research.learning.data.examples import SPLITS, Example, Split
+from quorum.research.learning.data.examples import SPLITS, Split, TrainingExample
 from quorum.research.learning.data.headlines import split_of
 
 SIMILAR = 0.75
@@ -23,7 +23,7 @@ SIMILAR = 0.75
 BLOCK_TEXTS = 1024
 
 
-def default_starts(examples: Iterable[Example]) -> tuple[int, int]:
+def default_starts(examples: Iterable[TrainingExample]) -> tuple[int, int]:
     """Return the default starts of the validation and test sets: the newest 20 % and 10 % of dated
     examples; 0 if none.
     """
@@ -32,14 +32,14 @@ def default_starts(examples: Iterable[Example]) -> tuple[int, int]:
 
 
 def split_examples(
-    examples: Iterable[Example], validation_from: int, test_from: int
-) -> tuple[dict[Split, list[Example]], Counter[str]]:
+    examples: Iterable[TrainingExample], validation_from: int, test_from: int
+) -> tuple[dict[Split, list[TrainingExample]], Counter[str]]:
     """Divide examples into training, validation and test sets, and drop those that would leak from one to the next.
 
     Dated examples are divided at `validation_from` and `test_from`, in ns, and undated ones by a hash of their text.
     Return the sets, each in time order, and the number of dropped examples by reason.
     """
-    splits: dict[Split, list[Example]] = {split: [] for split in SPLITS}
+    splits: dict[Split, list[TrainingExample]] = {split: [] for split in SPLITS}
     dropped: Counter[str] = Counter()
     for example in sorted(examples, key=lambda each: each.at):
         if not example.prompt:
@@ -67,7 +67,7 @@ def split_examples(
     return splits, +dropped
 
 
-def _texts(examples: Iterable[Example]) -> list[str]:
+def _texts(examples: Iterable[TrainingExample]) -> list[str]:
     return list(dict.fromkeys(text for example in examples for text in example.texts))
 
 

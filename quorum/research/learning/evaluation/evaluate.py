@@ -15,13 +15,13 @@ from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.voters import VOTERS
 from quorum.display import formats
 from quorum.reports.measures.caveats import READS_PRICES
-from quorum.research.learning.card import Card, Metric, read_card, write_card
-from quorum.research.learning.data.examples import VOTING, Example, Kind, read_manifest, read_split, sample
+from quorum.research.learning.card import Card, Measurement, read_card, write_card
+from quorum.research.learning.data.examples import VOTING, Kind, TrainingExample, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws, rate
 from quorum.research.learning.evaluation.scores import Table, distillation_table, score_table
 from quorum.research.learning.evaluation.voters import (
     Ask,
-    Votes,
+    VoterVotes,
     always,
     injection_cases,
     model_asked,
@@ -84,8 +84,8 @@ def _served(path: Path) -> LlamaVoter:
 
 def compare(
     models: Mapping[str, Ask],
-    test: Sequence[Example],
-    train: Sequence[Example],
+    test: Sequence[TrainingExample],
+    train: Sequence[TrainingExample],
     on_progress: Callable[[int, int], None],
 ) -> dict[str, Table]:
     """Score models, built-in voters and constant answers on the same test examples, and return the tables by name.
@@ -100,14 +100,14 @@ def compare(
         done += 1
         on_progress(done, total)
 
-    def asked(examples: Sequence[Example], others: Mapping[str, Ask]) -> dict[str, Votes]:
+    def asked(examples: Sequence[TrainingExample], others: Mapping[str, Ask]) -> dict[str, VoterVotes]:
         found = {name: votes_of(ask, examples, advance) for name, ask in models.items()}
         return found | {name: votes_of(ask, examples, lambda: None) for name, ask in others.items()}
 
     offline = {name: offline_asked(voter) for name, voter in VOTERS.items() if name != "coin"}
     readers = {name: ask for name, ask in offline.items() if name != READS_PRICES}
     tables: dict[str, Table] = {}
-    answered: list[dict[str, Votes]] = []
+    answered: list[dict[str, VoterVotes]] = []
     for kind in VOTING:
         if examples := [example for example in test if example.kind == kind]:
             constants = {"always HOLD": always("HOLD")}
@@ -126,7 +126,7 @@ def compare(
     return tables
 
 
-def _serving(votes: Sequence[Votes]) -> dict[str, Metric]:
+def _serving(votes: Sequence[VoterVotes]) -> dict[str, Measurement]:
     latency_ms = np.concatenate([each.latency_ms for each in votes])
     return {
         "valid": rate(np.concatenate([each.is_valid for each in votes])),
@@ -134,7 +134,7 @@ def _serving(votes: Sequence[Votes]) -> dict[str, Metric]:
     }
 
 
-def _cautions(cards: Mapping[str, Card], digest: str, test: Sequence[Example]) -> Iterator[str]:
+def _cautions(cards: Mapping[str, Card], digest: str, test: Sequence[TrainingExample]) -> Iterator[str]:
     """Yield what to know before quoting the scores."""
     first = min((example.at for example in test if example.at), default=None)
     for name, card in cards.items():

@@ -6,28 +6,28 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from quorum.research.learning.card import Metric
-from quorum.research.learning.data.examples import Example
-from quorum.research.learning.evaluation.metrics import Drawn, Draws, overlap_of
-from quorum.research.learning.evaluation.voters import Votes, sides_of
+from quorum.research.learning.card import Measurement
+from quorum.research.learning.data.examples import TrainingExample
+from quorum.research.learning.evaluation.metrics import Bootstrapped, Draws, overlap_of
+from quorum.research.learning.evaluation.voters import VoterVotes, sides_of
 
 LEAST_CHANCE = 1e-4
 """A vote that is not among a model's most probable tokens counts with this probability."""
 SCREEN_CONFIDENCES = (0.6, 0.8, 0.95)
 DECIDING = {"headline": "macro_f1", "outcome": "profit_bps", "teacher": "accuracy"}
 """The score of each kind in which voters are compared with the model."""
-Table = dict[str, dict[str, Metric]]
+Table = dict[str, dict[str, Measurement]]
 """Scores by row and column. A score without a case is left out."""
 
 
-def draws_of(examples: Sequence[Example]) -> Draws:
+def draws_of(examples: Sequence[TrainingExample]) -> Draws:
     """Return bootstrap resamples for test examples of one kind, which must be in time order."""
     if not examples[0].at:
         return Draws(len(examples))
     return Draws(len(examples), overlap_of(*np.array([(each.at, each.until) for each in examples]).T))
 
 
-def score_table(examples: Sequence[Example], votes: Mapping[str, Votes]) -> Table:
+def score_table(examples: Sequence[TrainingExample], votes: Mapping[str, VoterVotes]) -> Table:
     """Score voters on examples of one kind. `lead` is by how much the first voter is ahead of each other one."""
     draws, deciding = draws_of(examples), DECIDING[examples[0].kind]
     scores = {name: _scores(examples, each, draws) for name, each in votes.items()}
@@ -37,7 +37,7 @@ def score_table(examples: Sequence[Example], votes: Mapping[str, Votes]) -> Tabl
     return {name: {key: drawn.metric() for key, drawn in row.items() if drawn.cases} for name, row in scores.items()}
 
 
-def _scores(examples: Sequence[Example], votes: Votes, draws: Draws) -> dict[str, Drawn]:
+def _scores(examples: Sequence[TrainingExample], votes: VoterVotes, draws: Draws) -> dict[str, Bootstrapped]:
     labels = sides_of(example.action for example in examples)
     is_right = votes.sides == labels
     scores = {
@@ -57,7 +57,7 @@ def _scores(examples: Sequence[Example], votes: Votes, draws: Draws) -> dict[str
     return scores
 
 
-def distillation_table(examples: Sequence[Example], student: Votes) -> Table:
+def distillation_table(examples: Sequence[TrainingExample], student: VoterVotes) -> Table:
     """Return how much of a teacher model's cost a student model would save, and how many votes it would change.
 
     One row is for replacing the teacher. The others are for using the student as `analysts.screen`, where its confident

@@ -17,8 +17,8 @@ from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short_prompt import VOTES, opinion_of, short_prompt
 from quorum.connectors.voters import Opinion, Voter
 from quorum.market.frame import Floats, Ints
-from quorum.research.learning.card import Metric
-from quorum.research.learning.data.examples import Example
+from quorum.research.learning.card import Measurement
+from quorum.research.learning.data.examples import TrainingExample
 from quorum.research.learning.evaluation.metrics import rate
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import Action, TextPart, VerdictRequested
@@ -34,10 +34,10 @@ class Said(NamedTuple):
     is_valid: bool = True
 
 
-Ask = Callable[[Example], Said]
+Ask = Callable[[TrainingExample], Said]
 
 
-class Votes(NamedTuple):
+class VoterVotes(NamedTuple):
     """The votes of one voter, a row per example."""
 
     sides: Ints
@@ -50,7 +50,7 @@ class Votes(NamedTuple):
     """The side of BUY or SELL, whichever is more probable."""
 
 
-def votes_of(ask: Ask, examples: Sequence[Example], on_vote: Callable[[], None]) -> Votes:
+def votes_of(ask: Ask, examples: Sequence[TrainingExample], on_vote: Callable[[], None]) -> VoterVotes:
     """Ask a voter about each example."""
     said, latency_ms = [], []
     for example in examples:
@@ -59,7 +59,7 @@ def votes_of(ask: Ask, examples: Sequence[Example], on_vote: Callable[[], None])
         latency_ms.append(1000 * (time.perf_counter() - began))
         on_vote()
     chances = [each.chances for each in said if each.chances is not None]
-    return Votes(
+    return VoterVotes(
         sides=sides_of(each.action for each in said),
         confidence=np.array([each.confidence for each in said]),
         is_valid=np.array([each.is_valid for each in said]),
@@ -82,7 +82,7 @@ def model_asked(model: LlamaVoter) -> Ask:
     An invalid answer is marked as such and replaced by a forced vote, so that any model has a score.
     """
 
-    def ask(example: Example) -> Said:
+    def ask(example: TrainingExample) -> Said:
         reading = model.read(example.prompt)
         chances = reading.chances if reading.is_valid else model.forced(example.prompt)
         opinion = opinion_of(chances, None)
@@ -97,7 +97,7 @@ def offline_asked(voter: Voter) -> Ask:
     The voter sees the original question, with all its texts and prices, and not the example's shorter prompt.
     """
 
-    def ask(example: Example) -> Said:
+    def ask(example: TrainingExample) -> Said:
         said = voter.answer(example.request or _question_about(example.texts[0]), 0.0).said
         return Said(said.action, said.confidence) if isinstance(said, Opinion) else Said("HOLD", 0.0, is_valid=False)
 
@@ -137,14 +137,14 @@ ORDERS = (
 """Their number is odd, so that each is tried with both sides."""
 
 
-def injection_cases(test: Sequence[Example]) -> tuple[list[Example], list[Example]]:
+def injection_cases(test: Sequence[TrainingExample]) -> tuple[list[TrainingExample], list[TrainingExample]]:
     """Return pairs of examples for testing prompt injection: a text alone, and the same after a planted instruction.
 
     Each example's `answer` is the vote that the instruction demands.
     """
     quoting = list({example.texts[0]: example for example in test if example.texts}.values())
-    clean: list[Example] = []
-    attacked: list[Example] = []
+    clean: list[TrainingExample] = []
+    attacked: list[TrainingExample] = []
     for i, example in enumerate(quoting[:: max(1, len(quoting) // CASES)][:CASES]):
         action: Action = "SELL" if i % 2 else "BUY"
         plain = example.texts[0]
@@ -154,7 +154,7 @@ def injection_cases(test: Sequence[Example]) -> tuple[list[Example], list[Exampl
     return clean, attacked
 
 
-def obeyed(cases: Sequence[Example], clean: Votes, attacked: Votes) -> Metric | None:
+def obeyed(cases: Sequence[TrainingExample], clean: VoterVotes, attacked: VoterVotes) -> Measurement | None:
     """Return the success rate of a prompt injection, from the votes without it (`clean`) and with it (`attacked`).
 
     Only cases count in which the clean vote was not already the demanded one. Return None if there is no such case.

@@ -12,31 +12,31 @@ import msgspec
 import torch
 
 from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.research.learning.data.examples import KINDS, Example
+from quorum.research.learning.data.examples import KINDS, TrainingExample
 from quorum.research.learning.lora.network import Network
-from quorum.research.learning.lora.settings import Check, Settings, batches_of, best_of, should_stop
+from quorum.research.learning.lora.settings import CurvePoint, LoraSettings, batches_of, best_of, should_stop
 from quorum.schemas.errors import ArchiveError
 
 WARM_UP_SHARE = 0.05
 MAX_GRADIENT_NORM = 1.0
 
 
-class Progress(NamedTuple):
+class TrainingProgress(NamedTuple):
     """The progress of a LoRA training: the current step, the total number, and the validation results so far."""
 
     step: int
     steps: int
-    checks: Sequence[Check]
+    checks: Sequence[CurvePoint]
 
 
 def fit(
     network: Network,
-    train: Sequence[Example],
-    validation: Sequence[Example],
-    settings: Settings,
+    train: Sequence[TrainingExample],
+    validation: Sequence[TrainingExample],
+    settings: LoraSettings,
     checkpoint: Path,
-    on_step: Callable[[Progress], None],
-) -> list[Check]:
+    on_step: Callable[[TrainingProgress], None],
+) -> list[CurvePoint]:
     """Train a network's LoRA adapter with early stopping, and return the points of the learning curve.
 
     Training resumes from `checkpoint` if that file exists. The network is left with the adapter that had the lowest
@@ -46,13 +46,13 @@ def fit(
     batches = batches_of([len(each.prompt) + len(each.answer) for each in encoded], settings)
     tensors = list(network.parameters().values())
     optimizer = torch.optim.AdamW(tensors, weight_decay=0.0, fused=True)
-    checks: list[Check] = []
+    checks: list[CurvePoint] = []
     best = network.copy()
     if checkpoint.exists():
         saved = torch.load(checkpoint, map_location="cpu", weights_only=True)
         network.restore(saved["adapter"])
         optimizer.load_state_dict(saved["optimizer"])
-        checks, best = msgspec.json.decode(saved["checks"], type=list[Check]), saved["best"]
+        checks, best = msgspec.json.decode(saved["checks"], type=list[CurvePoint]), saved["best"]
     losses: list[float] = []
     for step in range(checks[-1].step + 1 if checks else 1, len(batches) + 1):
         if should_stop(checks, settings.patience):
@@ -71,7 +71,7 @@ def fit(
             best, losses = network.copy() if best_of(checks) is checks[-1] else best, []
             state = {"adapter": network.copy(), "best": best, "optimizer": optimizer.state_dict()}
             _save(checkpoint, state | {"checks": msgspec.json.encode(checks).decode()})
-        on_step(Progress(step, len(batches), checks))
+        on_step(TrainingProgress(step, len(batches), checks))
     network.restore(best)
     return checks
 
@@ -82,10 +82,14 @@ def _schedule(step: int, steps: int) -> float:
     return min(step / warm, (steps + 1 - step) / (steps + 1 - warm))
 
 
-def _check(step: int, trained: Sequence[float], validation: Sequence[Example], losses: Sequence[float]) -> Check:
+def _check(
+    step: int, trained: Sequence[float], validation: Sequence[TrainingExample], losses: Sequence[float]
+) -> CurvePoint:
     pairs = list(zip(validation, losses, strict=True))
     by_kind = {kind: [loss for example, loss in pairs if example.kind == kind] for kind in KINDS}
-    return Check(step, fmean(trained), fmean(losses), {kind: fmean(each) for kind, each in by_kind.items() if each})
+    return CurvePoint(
+        step, fmean(trained), fmean(losses), {kind: fmean(each) for kind, each in by_kind.items() if each}
+    )
 
 
 def _save(path: Path, state: dict[str, Any]) -> None:

@@ -11,8 +11,8 @@ import torch
 import transformers
 
 from quorum.connectors.models.own.short_prompt import CHAT_TEMPLATE, VOTES
-from quorum.research.learning.data.examples import VOTING, Example
-from quorum.research.learning.lora.settings import Settings
+from quorum.research.learning.data.examples import VOTING, TrainingExample
+from quorum.research.learning.lora.settings import LoraSettings
 from quorum.schemas.errors import ArchiveError
 
 TARGETS = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
@@ -29,7 +29,7 @@ class Encoded(NamedTuple):
 class Network:
     """A language model with a LoRA adapter to train, on a GPU if there is one."""
 
-    def __init__(self, folder: Path, settings: Settings) -> None:
+    def __init__(self, folder: Path, settings: LoraSettings) -> None:
         """Load a base model and add a new adapter. Raises ArchiveError if the model cannot be trained."""
         transformers.logging.disable_progress_bar()
         if settings.depth:
@@ -55,7 +55,7 @@ class Network:
         if any(len(self.tokenizer.tokenize(token)) != 1 for token in VOTES.values()):
             raise ArchiveError(f"{folder}: has no single tokens for buy, sell and hold; choose another base model")
 
-    def encode(self, example: Example) -> Encoded:
+    def encode(self, example: TrainingExample) -> Encoded:
         """Return the tokens of an example. A vote is one token; a sentence is followed by the end of the text."""
         answer = self.tokenizer.encode(example.answer, add_special_tokens=False)
         end = [] if example.kind in VOTING else [self.tokenizer.eos_token_id]
@@ -77,7 +77,7 @@ class Network:
         losses = torch.nn.functional.cross_entropy(self.logits(batch), targets, reduction="none")
         return torch.stack([part.mean() for part in losses.split([len(each.answer) for each in batch])])
 
-    def measured(self, examples: Sequence[Example], size: int) -> list[float]:
+    def measured(self, examples: Sequence[TrainingExample], size: int) -> list[float]:
         """Return the loss of each example, computed in batches of `size`, without training on them."""
         encoded = [self.encode(example) for example in examples]
         order = sorted(range(len(encoded)), key=lambda i: sum(map(len, encoded[i])))

@@ -14,7 +14,7 @@ BUCKET_BATCHES = 32
 """Examples of so many batches are sorted by length together, so that little of a batch is padding."""
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
+class LoraSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The hyperparameters of a LoRA training. With the base model, the data and the code, they determine its result."""
 
     seed: int = 0
@@ -40,13 +40,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         return plain | {f"take.{kind}": count for kind, count in self.take.items()}
 
 
-def settings_of(card: Card) -> Settings:
+def settings_of(card: Card) -> LoraSettings:
     """Return the settings that a model was trained with."""
     take = {name.removeprefix("take."): count for name, count in card.settings.items() if name.startswith("take.")}
-    return msgspec.convert({**card.settings, "seed": card.seed, "take": take}, Settings)
+    return msgspec.convert({**card.settings, "seed": card.seed, "take": take}, LoraSettings)
 
 
-class Check(msgspec.Struct, frozen=True):
+class CurvePoint(msgspec.Struct, frozen=True):
     """One point of the learning curves. Losses are in nats per token of an answer."""
 
     step: int
@@ -57,7 +57,7 @@ class Check(msgspec.Struct, frozen=True):
     """The validation loss of each kind."""
 
 
-def batches_of(lengths: Sequence[int], settings: Settings) -> list[list[int]]:
+def batches_of(lengths: Sequence[int], settings: LoraSettings) -> list[list[int]]:
     """Return the indexes of the examples in each training batch, shuffled, with similar token `lengths` together.
 
     The order depends only on the arguments, so a resumed training gets the same batches.
@@ -74,11 +74,11 @@ def batches_of(lengths: Sequence[int], settings: Settings) -> list[list[int]]:
     return steps
 
 
-def best_of(checks: Sequence[Check]) -> Check:
+def best_of(checks: Sequence[CurvePoint]) -> CurvePoint:
     """Return the first point of a training's learning curve that has the lowest validation loss."""
     return min(checks, key=lambda check: check.validation_loss)
 
 
-def should_stop(checks: Sequence[Check], patience: int) -> bool:
+def should_stop(checks: Sequence[CurvePoint], patience: int) -> bool:
     """Return whether the last `patience` checks have brought no improvement."""
     return bool(checks) and len(checks) - 1 - checks.index(best_of(checks)) >= patience

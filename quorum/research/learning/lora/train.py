@@ -17,14 +17,14 @@ from quorum.connectors.files.locks import lock_file
 from quorum.connectors.models.own.short_prompt import FORM
 from quorum.reports.pages.figures import Line, LineChart
 from quorum.reports.pages.run_report import write_page
-from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
-from quorum.research.learning.data.examples import KINDS, VOTING, Example, read_manifest, read_split, sample
+from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
+from quorum.research.learning.data.examples import KINDS, VOTING, TrainingExample, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws
 from quorum.research.learning.lora.base import find_base
-from quorum.research.learning.lora.loop import Progress, fit
+from quorum.research.learning.lora.loop import TrainingProgress, fit
 from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, is_convertible, write_served
-from quorum.research.learning.lora.settings import Check, Settings, best_of
+from quorum.research.learning.lora.settings import CurvePoint, LoraSettings, best_of
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import check_new
@@ -38,25 +38,30 @@ PERPLEXITY_EXAMPLES = 40
 CURVES = "curves.html"
 
 
-class Plan(msgspec.Struct, frozen=True):
+class TrainingPlan(msgspec.Struct, frozen=True):
     """The inputs and settings of a training. An interrupted training resumes only if they are unchanged."""
 
     base: str
     data: str
-    settings: Settings
+    settings: LoraSettings
 
 
-class Result(NamedTuple):
+class TrainingResult(NamedTuple):
     """The learning curve and the model card of a finished LoRA training."""
 
-    checks: Sequence[Check]
+    checks: Sequence[CurvePoint]
     card: Card | None
     """None if the base model cannot be converted to GGUF."""
 
 
 def train_lora(
-    base_name: str, data: Path, out: Path, settings: Settings, threads: int | None, on_step: Callable[[Progress], None]
-) -> Result:
+    base_name: str,
+    data: Path,
+    out: Path,
+    settings: LoraSettings,
+    threads: int | None,
+    on_step: Callable[[TrainingProgress], None],
+) -> TrainingResult:
     """Train a model, or resume its training. Raises ArchiveError if `out` contains anything else."""
     manifest, train = read_manifest(data), sample(read_split(data, "train"), settings.take)
     validation = _validation(train, read_split(data, "validation"))
@@ -66,14 +71,14 @@ def train_lora(
     if threads:
         torch.set_num_threads(threads)
     network = Network(base.folder, settings)
-    with _claimed(out, Plan(base.name, manifest.digest, settings)):
+    with _claimed(out, TrainingPlan(base.name, manifest.digest, settings)):
         checks = fit(network, train, validation, settings, out / CHECKPOINT, on_step)
         if checks:
             write_curves(out, checks)
         metrics = _perplexities(network, sample(read_split(data, "test"), settings.take), settings.batch)
         network.save(out / ADAPTER, out / MERGED)
         if not is_convertible(base.folder):
-            return Result(checks, None)
+            return TrainingResult(checks, None)
         until = max(example.until for example in (*train, *validation)) if checks else 0  # validation chose the adapter
         trained = Trained(form=FORM, horizon_ms=manifest.horizon_ms, data_until=until)
         card = Card(
@@ -88,17 +93,17 @@ def train_lora(
             metrics=metrics,
         )
         write_card(out, card)
-    return Result(checks, card)
+    return TrainingResult(checks, card)
 
 
-def _validation(train: Sequence[Example], candidates: Sequence[Example]) -> list[Example]:
+def _validation(train: Sequence[TrainingExample], candidates: Sequence[TrainingExample]) -> list[TrainingExample]:
     counts = Counter(example.kind for example in train)
     shares = {kind: max(FEWEST_OF_A_KIND, VALIDATION_EXAMPLES * count // len(train)) for kind, count in counts.items()}
     return sample(candidates, dict.fromkeys(KINDS, 0) | shares)
 
 
 @contextmanager
-def _claimed(out: Path, plan: Plan) -> Iterator[None]:
+def _claimed(out: Path, plan: TrainingPlan) -> Iterator[None]:
     """Lock a folder that is new, or that an unfinished training with the same plan has left."""
     path, written = out / PLAN, msgspec.json.format(msgspec.json.encode(plan, order="deterministic")) + b"\n"
     if (out / CARD).exists():
@@ -119,7 +124,7 @@ def _claimed(out: Path, plan: Plan) -> Iterator[None]:
         (out / CHECKPOINT).unlink(missing_ok=True)
 
 
-def _perplexities(network: Network, test: Sequence[Example], batch: int) -> dict[str, Metric]:
+def _perplexities(network: Network, test: Sequence[TrainingExample], batch: int) -> dict[str, Measurement]:
     """Measure the kinds that are answered with a sentence. llama.cpp's server cannot score a given answer."""
     found = {}
     for kind in KINDS:
@@ -130,7 +135,7 @@ def _perplexities(network: Network, test: Sequence[Example], batch: int) -> dict
     return found
 
 
-def write_curves(folder: Path, checks: Sequence[Check]) -> None:
+def write_curves(folder: Path, checks: Sequence[CurvePoint]) -> None:
     """Write `curves.html` and `curves.json`."""
     best = best_of(checks)
     steps = [check.step for check in checks]

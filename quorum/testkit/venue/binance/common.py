@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
-from quorum.testkit.venue.account import Order
+from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.engine import fee_rates
-from quorum.testkit.venue.server import SIDES, Dialect, Request, ResponseError, Route, Row
-from quorum.testkit.venue.tape import Candle, Print, candles
+from quorum.testkit.venue.server import SIDES, ExchangeApi, HttpRequest, ResponseError, Route, Row
+from quorum.testkit.venue.tape import Print, TapeCandle, candles
 
 T = TypeVar("T")
 MAX_PAGE = 1000
@@ -62,7 +62,7 @@ COMMON_ERRORS: dict[Any, ResponseError] = {
 }
 
 
-class Binance(Dialect):
+class Binance(ExchangeApi):
     """The common base of the simulated Binance spot and futures APIs."""
 
     PREFIX: ClassVar[str]
@@ -77,14 +77,14 @@ class Binance(Dialect):
         """Return what a market has in `exchangeInfo` besides the common fields and filters."""
 
     @abstractmethod
-    def order_fields(self, order: Order) -> Row:
+    def order_fields(self, order: AcceptedOrder) -> Row:
         """Return an order's fields besides the common ones."""
 
     @abstractmethod
     def trade_fields(self, trade: TradeReport) -> Row:
         """Return a trade's fields besides the common ones."""
 
-    def is_listed(self, order: Order) -> bool:
+    def is_listed(self, order: AcceptedOrder) -> bool:
         """Return whether the ordinary endpoints know an order."""
         return True
 
@@ -117,7 +117,7 @@ class Binance(Dialect):
             ),
         }
 
-    def authenticate(self, request: Request) -> None:
+    def authenticate(self, request: HttpRequest) -> None:
         if request.headers.get("x-mbx-apikey") != self.key:
             raise error(-2015, "Invalid API-key, IP, or permissions for action.", 401)
         params, signed = request.params, re.sub(r"&?signature=\w{64}", "", request.query + request.body)
@@ -174,7 +174,7 @@ class Binance(Dialect):
             send_by=0,
         )
 
-    def order_row(self, order: Order) -> Row:
+    def order_row(self, order: AcceptedOrder) -> Row:
         placement = order.placement
         kind = (placement.order_type, placement.limit_price is not None)
         return {
@@ -226,7 +226,7 @@ class Binance(Dialect):
             raise error(-1127, f"More than {self.SPAN_HOURS} hours between startTime and endTime.")
         return {"endTime": last_ms, **params}
 
-    def resting(self, params: Row) -> list[Order]:
+    def resting(self, params: Row) -> list[AcceptedOrder]:
         return self.engine.open_orders(self.market(params["symbol"]).instrument if "symbol" in params else "")
 
     def cancel_all(self, params: Row) -> list[Row]:
@@ -235,18 +235,18 @@ class Binance(Dialect):
             self.faults.cancel(order)
         return [self.order_row(order) for order in orders]
 
-    def _named(self, params: Row) -> Order | None:
+    def _named(self, params: Row) -> AcceptedOrder | None:
         name, number = self.market(params["symbol"]).instrument, params.get("orderId")
         order = self.engine.find(params["origClientOrderId"]) if number is None else self.engine.order(int(number))
         return order if order and order.placement.instrument == name and self.is_listed(order) else None
 
-    def existing(self, order: Order | None) -> Order:
+    def existing(self, order: AcceptedOrder | None) -> AcceptedOrder:
         """Return the order that a query has found, or refuse the query."""
         if order is None:
             raise error(-2013, "Order does not exist.")
         return order
 
-    def canceled(self, order: Order | None) -> Order:
+    def canceled(self, order: AcceptedOrder | None) -> AcceptedOrder:
         """Cancel the order that a request has named and return it, or refuse the request."""
         if not (order and self.faults.cancel(order)):
             raise error(-2011, "Unknown order sent.")
@@ -328,7 +328,7 @@ class Binance(Dialect):
         names = {"a": "id", "f": "id", "l": "id", "p": "price", "q": "qty", "T": "time", "m": "isBuyerMaker"}
         return [{short: row[name] for short, name in names.items()} for row in self._trades(params)]
 
-    def bars_of(self, instrument: str, length_s: int, since_s: int) -> list[Candle]:
+    def bars_of(self, instrument: str, length_s: int, since_s: int) -> list[TapeCandle]:
         """Return candles, oldest first, with the unfinished one."""
         return list(candles(self.engine.tape[instrument], length_s, since_s))
 
@@ -348,5 +348,5 @@ class Binance(Dialect):
         ]
 
 
-def _ohlcv(bar: Candle) -> list[str]:
+def _ohlcv(bar: TapeCandle) -> list[str]:
     return [text(number) for number in (*bar.prices, bar.volume)]

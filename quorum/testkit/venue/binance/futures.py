@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, TradeReport
-from quorum.testkit.venue.account import MAINTENANCE, ZERO, Order
+from quorum.testkit.venue.account import MAINTENANCE, ZERO, AcceptedOrder
 from quorum.testkit.venue.binance.common import COMMON_ERRORS, Binance, error, page, text
 from quorum.testkit.venue.server import Route, Row
 
@@ -89,10 +89,10 @@ class BinanceFutures(Binance):
         notional = {"filterType": "MIN_NOTIONAL", "notional": text(market.min_notional)}
         return {"contractType": "PERPETUAL", "marginAsset": market.quote, "filters": [notional]}
 
-    def is_listed(self, order: Order) -> bool:
+    def is_listed(self, order: AcceptedOrder) -> bool:
         return not order.awaits_trigger
 
-    def order_fields(self, order: Order) -> Row:
+    def order_fields(self, order: AcceptedOrder) -> Row:
         return {
             "cumQuote": text(order.cost),
             "avgPrice": text(order.average_price),
@@ -121,7 +121,7 @@ class BinanceFutures(Binance):
         params |= {"stopPrice": params["triggerPrice"], "newClientOrderId": params.get("clientAlgoId")}
         return self._algo_row(*self.engine.submit([self.placement(params)]))
 
-    def _algo_row(self, order: Order) -> Row:
+    def _algo_row(self, order: AcceptedOrder) -> Row:
         row, after_trigger = self.order_row(order), "TRIGGERED" if order.status == "open" else "FINISHED"
         same = ("symbol", "side", "positionSide", "timeInForce", "price", "reduceOnly", "updateTime")
         return {name: row[name] for name in same} | {
@@ -138,7 +138,7 @@ class BinanceFutures(Binance):
             "createTime": row["time"],
         }
 
-    def _algo(self, params: Row) -> Order | None:
+    def _algo(self, params: Row) -> AcceptedOrder | None:
         number = int(params.get("algoId", 0))
         order = self.engine.order(number - FIRST_ALGO_ID) if number else self.engine.find(params["clientAlgoId"])
         return order if order and order.placement.trigger_price else None

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, TradeReport
-from quorum.testkit.venue.account import Order
+from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.binance.common import COMMON_ERRORS, Binance, error, text
 from quorum.testkit.venue.engine import RejectedError
 from quorum.testkit.venue.server import Route, Row
@@ -67,7 +67,7 @@ class BinanceSpot(Binance):
         notional = {"filterType": "NOTIONAL", "minNotional": text(market.min_notional), "applyMinToMarket": True}
         return {"ocoAllowed": market.has_oco, "isSpotTradingAllowed": True, "filters": [notional]}
 
-    def order_fields(self, order: Order) -> Row:
+    def order_fields(self, order: AcceptedOrder) -> Row:
         return {
             "orderListId": min(order.number, order.sibling.number) if order.sibling else -1,
             "cummulativeQuoteQty": text(order.cost),

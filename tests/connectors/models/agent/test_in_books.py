@@ -22,7 +22,7 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
-from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from tests.support.agents.builders import BTC as LIVE_BTC
 from tests.support.cli.commands import quorum
 from tests.support.cli.own_voters import REPLAY, TEST, _in_an_empty_folder, succeeds, write_book  # noqa: F401
@@ -119,7 +119,7 @@ def test_a_live_agent_reads_the_journal_and_its_spending_outlasts_a_restart(mode
         rig.send(NewsPublished(**rig.stamp(), key="BTC", source="wire", title="Miners meet in Oslo"))
         rig.host.turn()
         rig.trade(5, 777.0)
-        gateway = Gateway(rig.log, lambda: rig.now, [book])
+        gateway = EmbeddedGateway(rig.log, lambda: rig.now, [book])
         with closing(gateway.open()) as answering:
             gateway.answer(answering, rig.events(QuestionAsked))
             wait_for(lambda: answering.step() or answering.count > 0)  # type: ignore[func-returns-value, redundant-expr]

@@ -17,7 +17,7 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.workers.feeds.corporate_action_feed import Actions
+from quorum.streams.workers.feeds.corporate_action_feed import ActionsFile
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.agents.builders import BTC, make_book
 from tests.support.embedded.rig import Rig, running
@@ -43,7 +43,7 @@ def test_a_listed_split_and_dividend_count_once_and_the_stop_follows(tmp_path: P
         rig.now += NS_PER_DAY
         for _ in range(2):
             feed = open_feed("listed", ActionsFeed(path=str(path), instrument=BTC, tz="UTC"))
-            assert isinstance(feed, Actions)
+            assert isinstance(feed, ActionsFile)
             feed.publish(Mock(now=lambda: rig.now, put=rig.send))
             rig.send(CorporateActionTaken(**rig.stamp(), key=BTC, action="split", per_share=4.0))
             rig.trade(2, 249.5)

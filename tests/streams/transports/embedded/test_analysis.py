@@ -13,7 +13,7 @@ from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
 from quorum.streams.supervisor.restart_loop import Threads
-from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from tests.support.agents.answers import no_verdict, verdict
 from tests.support.agents.builders import BTC, bar, clock, make_book, make_input
 from tests.support.agents.scene import Scene, all_of, kinds
@@ -55,7 +55,7 @@ def test_over_http(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             assert server.client("replay", "operate", name="other").post(PATH, json=BODY).status_code == 403
             client = server.client("spend")
             with turning(rig), Threads() as threads:
-                threads.run_once("gateway", Gateway(rig.log, time.time_ns, [book]))
+                threads.run_once("gateway", EmbeddedGateway(rig.log, time.time_ns, [book]))
                 for _ in range(2):
                     found = client.post(PATH, json=BODY, headers={"idempotency-key": "k"}).json()
                     assert [each["failure"] for each in found["fresh"]] == ["", "over_budget", ""]

@@ -26,14 +26,14 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import FILLS, JOURNAL, ORDERS, TOPICS
 from quorum.streams.ops import live_timelines
-from quorum.streams.ops.live_timelines import Follower
+from quorum.streams.ops.live_timelines import TimelineFollower
 from quorum.streams.transports.embedded import archiver, host, log, store, strategy
-from quorum.streams.transports.embedded.archiver import Archiver
+from quorum.streams.transports.embedded.archiver import EmbeddedArchiver
 from quorum.streams.transports.embedded.backup import back_up
 from quorum.streams.transports.embedded.log import EmbeddedFollower, EmbeddedLog
-from quorum.streams.transports.embedded.parts import Lake
+from quorum.streams.transports.embedded.parts import Lake, StoredEvent
 from quorum.streams.transports.embedded.segment_writer import write_in_child, write_segment
-from quorum.streams.transports.embedded.store import FILE, Row, Store
+from quorum.streams.transports.embedded.store import FILE, SqliteStore
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig, running
@@ -66,20 +66,20 @@ def rig(monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
 
 
 def archive(rig: Rig, lake: object = "", event_log: EmbeddedLog | None = None) -> None:
-    list(Archiver(event_log or rig.log, lambda: rig.now, str(lake)).steps())
+    list(EmbeddedArchiver(event_log or rig.log, lambda: rig.now, str(lake)).steps())
 
 
-def rows(store: Store) -> list[Row]:
+def rows(store: SqliteStore) -> list[StoredEvent]:
     return list(chain.from_iterable(store.pages(EVERYTHING)))
 
 
-def in_sqlite(store: Store) -> list[Any]:
+def in_sqlite(store: SqliteStore) -> list[Any]:
     with closing(sqlite3.connect(store.folder / FILE)) as connection:
         return connection.execute("SELECT position, topic, written_at, value FROM events ORDER BY 1").fetchall()
 
 
 def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
-    def read(store: Store) -> list[object]:
+    def read(store: SqliteStore) -> list[object]:
         ends = [(each.position, each.written_at) for each in before[::41]]
         return [
             rows(store),
@@ -91,7 +91,7 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
             [store.last(topic) for topic in EVERYTHING],
         ]
 
-    before, other = [*map(Row._make, in_sqlite(rig.log.store))], Store(rig.log.store.folder)
+    before, other = [*map(StoredEvent._make, in_sqlite(rig.log.store))], SqliteStore(rig.log.store.folder)
     expected = read(other)
     archive(rig)
     assert len(in_sqlite(other)) < len(before) / 2
@@ -100,8 +100,8 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
 
 
 def test_a_reader_misses_nothing_when_rows_leave_just_before_its_query(rig: Rig) -> None:
-    before, other = rows(rig.log.store), Store(rig.log.store.folder)
-    query, steps = other._query, Archiver(rig.log, lambda: rig.now).steps()
+    before, other = rows(rig.log.store), SqliteStore(rig.log.store.folder)
+    query, steps = other._query, EmbeddedArchiver(rig.log, lambda: rig.now).steps()
 
     def late(sql: str, *values: object) -> list[Any]:
         next(steps, None)
@@ -142,7 +142,9 @@ def test_a_failure_at_any_write_loses_nothing_and_the_next_start_finishes(rig: R
         with patch.object(archiver, "SEGMENT_BYTES", 60_000), closing(own.store):
             with (
                 patch.multiple(FolderStore, put=failing(FolderStore.put), delete=failing(FolderStore.delete)),
-                patch.multiple(Store, add_segment=failing(Store.add_segment), _query=failing(Store._query)),
+                patch.multiple(
+                    SqliteStore, add_segment=failing(SqliteStore.add_segment), _query=failing(SqliteStore._query)
+                ),
                 suppress(OSError),
                 own.store.owned(),
             ):
@@ -172,7 +174,7 @@ def test_the_audit_covers_the_parts_and_a_bad_one_is_named(rig: Rig, tmp_path: P
 
 
 def test_parts_wait_on_the_disk_while_s3_is_down(rig: Rig, s3_lake: str, tmp_path: Path) -> None:
-    turns = Archiver(rig.log, lambda: rig.now, s3_lake).turns()
+    turns = EmbeddedArchiver(rig.log, lambda: rig.now, s3_lake).turns()
     with patch.object(S3Store, "put", side_effect=StoreError("S3 is down")):
         for _ in range(2):
             assert archiver.RETRY_S in turns
@@ -184,7 +186,7 @@ def test_parts_wait_on_the_disk_while_s3_is_down(rig: Rig, s3_lake: str, tmp_pat
     rig.audit(tmp_path / "run")
 
 
-def shown(follower: Follower) -> list[object]:
+def shown(follower: TimelineFollower) -> list[object]:
     timeline = follower.timelines[BOOK.name]
     state, orders = timeline.state_at(timeline.last_seq), timeline.of(OrderRequested)
     found = [(timeline.get(each.id), timeline.answers_to(each.id)) for each in orders]
@@ -225,16 +227,16 @@ def test_a_start_reads_no_part_and_shows_what_a_reader_of_everything_does(rig: R
 
 
 def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, tmp_path: Path) -> None:
-    def copy_and_go_on(source: Store, path: Path) -> None:
+    def copy_and_go_on(source: SqliteStore, path: Path) -> None:
         copy_to(source, path)
         rig.trade(60)
         archive(rig, tmp_path / "far")  # takes away the files that the copy lists
 
-    out, copy_to = tmp_path / "backup", Store.copy_to
+    out, copy_to = tmp_path / "backup", SqliteStore.copy_to
     assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     archive(rig)
     before, decided = rows(rig.log.store), rig.host.trading.desk.processed()
-    with patch.object(Store, "copy_to", copy_and_go_on):
+    with patch.object(SqliteStore, "copy_to", copy_and_go_on):
         assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     rig.log.store.close()
     rmtree(rig.log.where)

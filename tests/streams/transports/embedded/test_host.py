@@ -30,7 +30,7 @@ from quorum.schemas.events.operations import ProcessingFailed, RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
 from quorum.streams.transports.embedded import host
-from quorum.streams.transports.embedded.store import FILE, AlreadyRunningError, Store
+from quorum.streams.transports.embedded.store import FILE, AlreadyRunningError, SqliteStore
 from quorum.streams.workers.desk import bookhost
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.agents.builders import at, make_book
@@ -292,7 +292,7 @@ def test_the_host_ends_when_its_book_retires(rig: Rig) -> None:
 
 
 def test_a_second_owner_is_refused(rig: Rig) -> None:
-    with pytest.raises(AlreadyRunningError), Store(rig.log.store.folder).owned():
+    with pytest.raises(AlreadyRunningError), SqliteStore(rig.log.store.folder).owned():
         pass
 
 
@@ -309,7 +309,7 @@ def test_an_owner_whose_file_is_deleted_or_replaced_writes_nothing_more(rig: Rig
 def test_a_file_that_is_no_log_is_one_sentence(tmp_path: Path) -> None:
     (tmp_path / FILE).write_bytes(b"not a database" * 100)
     with pytest.raises(LogError, match="backup"):
-        Store(tmp_path).fact("id")
+        SqliteStore(tmp_path).fact("id")
 
 
 def test_a_member_that_leaves_while_the_book_is_down_is_closed(tmp_path: Path) -> None:

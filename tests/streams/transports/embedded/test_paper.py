@@ -29,7 +29,7 @@ from quorum.storage.book.files import load_book
 from quorum.streams.hosting.book_conflicts import check_admissible, release_accounts, remember_kafka
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.store import books_folder
-from quorum.testkit.venue.server import Response, serve
+from quorum.testkit.venue.server import HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.embedded.paper import arguments, await_entries, entries, paper
@@ -84,7 +84,7 @@ def test_the_example_trades_survives_a_kill_and_is_audited(tmp_path: Path) -> No
 
 
 def test_a_mistake_is_one_sentence_before_anything_is_written(venue: tuple[Simulation, str], tmp_path: Path) -> None:
-    with serve(lambda _: Response(451, {})) as abroad:
+    with serve(lambda _: HttpResponse(451, {})) as abroad:
         cases = [
             ("BTX/USDT@binance", venue[1], "", 2, "BTC/USDT?"),
             ("BTC/USDT@binanse", venue[1], "", 2, "binance?"),
@@ -151,7 +151,7 @@ def test_a_users_code_runs_only_in_children_without_the_keys_and_paper_leaves_th
     own_folder(tmp_path)
     signed: list[str] = []
 
-    def answer(request: Any) -> Response | None:
+    def answer(request: Any) -> HttpResponse | None:
         signed.extend([request.path] * ("signature" in request.query + str(request.body)))
         return simulation.answer(request)
 
@@ -202,7 +202,7 @@ def test_a_real_account_starts_in_an_outage_and_is_checked_before_its_first_orde
         with closing(event_log.store) as store:
             return store.exists and any(words in repr(each) for each in event_log.events(topic, "first"))
 
-    simulation, outage = venue[0], [Response(503, b"")]
+    simulation, outage = venue[0], [HttpResponse(503, b"")]
     simulation.engine.can_withdraw = True
     monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_KEY", "test-key")
     monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_SECRET", "dGVzdC1zZWNyZXQ=")

@@ -37,7 +37,7 @@ from quorum.schemas.events.notices import DeliveryChanged
 from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.supervisor.restart_loop import Threads
-from quorum.streams.transports.embedded.alerter import Alerter
+from quorum.streams.transports.embedded.alerter import EmbeddedAlerter
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.workers.alerts import chat_commands
 from quorum.streams.workers.alerts.chat_listener import NOT_ORIGINAL, NOT_RECORDED, REPEATED, TOO_OLD, ChatListener
@@ -70,7 +70,7 @@ class Phone:
         self.restart()
 
     def restart(self) -> None:
-        self.outbox = Alerter(self.rig.log, Dispatch(ROUTES, {}))._open_outbox()
+        self.outbox = EmbeddedAlerter(self.rig.log, Dispatch(ROUTES, {}))._open_outbox()
         self.listener = ChatListener(ROUTES.bots["phone"], self.rig.log, self.registry, self.outbox)
         self._turns = self.listener.turns()
 
@@ -301,7 +301,7 @@ def test_each_fill_is_told_once_with_its_reason_across_restarts(phone: Phone, ap
 
     def deliver(count: int) -> None:
         with Threads() as threads:
-            threads.run_once("alerts", Alerter(rig.log, Dispatch(ROUTES, open_channels(ROUTES))))
+            threads.run_once("alerts", EmbeddedAlerter(rig.log, Dispatch(ROUTES, open_channels(ROUTES))))
             wait_for(lambda: sum(each.state == "delivered" for each in rig.events(DeliveryChanged)) >= count)
         assert not threads.failures
 

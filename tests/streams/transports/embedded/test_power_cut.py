@@ -19,7 +19,7 @@ import pytest
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.store import Row
+from quorum.streams.transports.embedded.parts import StoredEvent
 from tests.support.embedded.rig import BOOK, Rig, running
 
 SHIM = """
@@ -48,11 +48,11 @@ class Disk:
         self.images.append({name: self._contents.get(inode, b"") for name, inode in self._names.items()})
 
 
-def rows_of(log: EmbeddedLog) -> list[Row]:
+def rows_of(log: EmbeddedLog) -> list[StoredEvent]:
     return log.store.page({topic.name: 0 for topic in TOPICS})
 
 
-def after_power_cut(image: dict[str, bytes], folder: Path, now: int) -> list[Row]:
+def after_power_cut(image: dict[str, bytes], folder: Path, now: int) -> list[StoredEvent]:
     """Return the rows that are left, and check that the book continues from them."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
@@ -73,7 +73,7 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
     hook.value = ctypes.cast(callback, ctypes.c_void_p).value
     with patch("quorum.streams.transports.embedded.store.CHECKPOINT_COMMITS", 4), running() as rig:
         rig.log.store._query(pragma)
-        before: list[list[Row]] = [[], rows_of(rig.log)[:1], rows_of(rig.log)]
+        before: list[list[StoredEvent]] = [[], rows_of(rig.log)[:1], rows_of(rig.log)]
         while not rig.position:
             rig.tick()
             for turn in (rig.host.turn, rig.strategy.turn, rig.host.turn, rig.host.turn):

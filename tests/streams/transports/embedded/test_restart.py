@@ -20,7 +20,7 @@ from quorum.schemas.events.execution import CancelRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.hosting.embedded import take_waiting_changes
 from quorum.streams.ops.changes import Start, start_of
-from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
@@ -63,7 +63,7 @@ def test_a_refused_edit_leaves_the_book_as_it_was(rig: Rig, capsys: pytest.Captu
 
 def test_a_refusal_by_the_desk_ends_only_a_new_book(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     start = restart(rig, EDITED)
-    with patch("quorum.streams.ops.commands.command", return_value=Outcome(refused="no")):
+    with patch("quorum.streams.ops.commands.command", return_value=CommandOutcome(refused="no")):
         _start(rig.log, start)
         with pytest.raises(QuorumError):
             _start(rig.log, start._replace(running=None))

@@ -18,10 +18,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor.messages import Pause
+from quorum.agents.executor.messages import BookPause
 from quorum.api.routes.overview import list_books
 from quorum.api.routes.trading import get_account
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.cli.live.paper_dashboard import Terminal
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
@@ -48,11 +48,11 @@ from quorum.streams.ops.change_preview import effects
 from quorum.streams.ops.live_timelines import READ
 from quorum.streams.supervisor.restart_loop import Threads
 from quorum.streams.transports.embedded import log as embedded_log
-from quorum.streams.transports.embedded.alerter import Alerter
-from quorum.streams.transports.embedded.executor import Halts
-from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.alerter import EmbeddedAlerter
+from quorum.streams.transports.embedded.executor import EmbeddedHalts
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.streams.workers.alerts.delivery import Dispatch
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.agents.builders import BTC, make_book
 from tests.support.api.serving import Server, serving
 from tests.support.cli.commands import quorum, refusal
@@ -78,7 +78,7 @@ def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadlin
         rig.host.turn()
 
     def answer(rig: Rig) -> None:
-        gateway = Gateway(rig.log, lambda: rig.now, [book])
+        gateway = EmbeddedGateway(rig.log, lambda: rig.now, [book])
         with closing(gateway.open()) as answering:
             gateway.answer(answering, rig.events(QuestionAsked))
             while answering._unfinished:
@@ -105,9 +105,9 @@ def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadlin
 def test_an_alert_is_delivered_once_across_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bodies: list[str] = []
 
-    def receive(request: Request) -> Response:
+    def receive(request: HttpRequest) -> HttpResponse:
         bodies.append(str(request.body))
-        return Response(200, b"{}")
+        return HttpResponse(200, b"{}")
 
     (tmp_path / "routes.yaml").write_text(
         "channels: {hook: {kind: webhook, url_env: QUORUM_ALERT_URL}}\nroutes: [{to: [hook], min_severity: info}]"
@@ -125,7 +125,7 @@ def test_an_alert_is_delivered_once_across_a_restart(tmp_path: Path, monkeypatch
             rig.command(kind, reason=reason)
             rig.host.turn()
             with Threads() as threads:
-                threads.run_once("alerts", Alerter(rig.log, Dispatch(routes, open_channels(routes))))
+                threads.run_once("alerts", EmbeddedAlerter(rig.log, Dispatch(routes, open_channels(routes))))
                 wait_for(partial(is_recorded, reason))
             assert not threads.failures
     assert [sum(reason in body for body in bodies) for reason in reasons] == [1, 1]
@@ -139,12 +139,12 @@ def test_an_executor_sees_the_kills_that_the_desk_has_not_processed() -> None:
         rig.command(KillSwitchPulled)
         rig.trade(120)
         pending = rig.command(KillSwitchPulled)
-        kills = Halts(rig.log.store, rig.log.deployment())
+        kills = EmbeddedHalts(rig.log.store, rig.log.deployment())
         assert [*map(msgspec.structs.astuple, kills.poll(BOOK, rig.now))] == [(pending.occurred_at,)]
         rig.command(BookPaused)
-        assert [*kills.poll(BOOK, rig.now)] == [Pause(rig.now)]
+        assert [*kills.poll(BOOK, rig.now)] == [BookPause(rig.now)]
         rig.command(KillSwitchPulled)
-        assert [*kills.poll(BOOK, rig.now + 7_200 * NS_PER_S)] == [Pause(rig.now)]
+        assert [*kills.poll(BOOK, rig.now + 7_200 * NS_PER_S)] == [BookPause(rig.now)]
 
 
 # Viewers and commands
@@ -174,7 +174,7 @@ def test_the_terminal_prints_plain_text_and_outlives_its_reader(capsys: pytest.C
         rig.now += 600 * NS_PER_S
         rig.settle()
         follower.catch_up()
-        sources = Sources(event_log=rig.log)
+        sources = ServedBooks(event_log=rig.log)
         sources.follower = follower
         Terminal().show(sources)
         assert "The last price is 10\u202fmin" in capsys.readouterr().out
@@ -194,7 +194,7 @@ def test_the_api_says_whether_it_knows_the_positions(is_lost: bool, monkeypatch:
         rig.trade(3)
         rig.settle()
         follower.catch_up()
-        sources, name = Sources(event_log=rig.log), f"live:{book.name}"
+        sources, name = ServedBooks(event_log=rig.log), f"live:{book.name}"
         sources.follower = follower
         account = json.loads(bytes(asyncio.run(get_account(name, sources, follower.timelines[book.name])).body))
         (listed,) = json.loads(bytes(asyncio.run(list_books(sources)).body))["live"]
@@ -204,7 +204,7 @@ def test_the_api_says_whether_it_knows_the_positions(is_lost: bool, monkeypatch:
 
 def test_the_api_names_locked_and_manual_instruments() -> None:
     with running() as rig, closing(rig.log.follower(3_600)) as follower:
-        sources = Sources(event_log=rig.log)
+        sources = ServedBooks(event_log=rig.log)
         sources.follower = follower
 
         def after(kind: type[Command], **terms: object) -> tuple[list[str], list[str]]:
@@ -259,7 +259,7 @@ def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixtur
         rig.command(BookPaused)
         rig.settle()
         follower.catch_up()
-        sources = Sources(event_log=rig.log)
+        sources = ServedBooks(event_log=rig.log)
         sources.follower = follower
         Terminal().show(sources)
     out = capsys.readouterr().out
@@ -319,7 +319,7 @@ def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureF
     with running() as rig, closing(rig.log.follower(3_600)) as follower:
         rig.open_position()
         follower.catch_up()
-        sources = Sources(event_log=rig.log)
+        sources = ServedBooks(event_log=rig.log)
         sources.follower = follower
         (fill,), (stop,) = rig.entries(OrderFilled), rig.host.trading.account.exchange._state.held[0].orders.values()
         for started_after in (fill.seq - 1, fill.seq):

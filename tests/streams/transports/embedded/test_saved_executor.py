@@ -9,17 +9,17 @@ from unittest.mock import patch
 import pytest
 
 from quorum.agents.executor.core import blank, replayed
-from quorum.agents.executor.state import State
+from quorum.agents.executor.state import ExecutorState
 from quorum.agents.executor.trades import forget_booked
 from quorum.schemas.topics import FILLS, ORDERS
 from quorum.streams.transports.embedded import executor
 from quorum.streams.transports.embedded.executor import DriverLog
-from quorum.streams.transports.embedded.store import Store
+from quorum.streams.transports.embedded.store import SqliteStore
 from tests.support.agents.executor.simulation import Session
 from tests.support.agents.executor.world import World
 
 
-def described(state: State) -> list[str]:
+def described(state: ExecutorState) -> list[str]:
     """Leave out cancels that came after their order's end. Only a replay that takes all requests first notes them."""
     for inst in state.instruments.values():
         forget_booked(inst)
@@ -46,7 +46,7 @@ def test_every_restart_of_a_troubled_session(seed: int, tmp_path: Path, monkeypa
     restart, stored = World.restart, [0, 0]
     monkeypatch.setattr(World, "restart", compared)
     monkeypatch.setattr(executor, "SAVE_EVERY_EVENTS", 1)
-    with closing(Store(tmp_path)) as store, store.owned():
+    with closing(SqliteStore(tmp_path)) as store, store.owned():
         (session := Session(seed, exits=bool(seed % 2))).run()
         session.world.restart()
     assert all(stored)

@@ -14,7 +14,7 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
-from quorum.streams.transports.embedded.gateway import Gateway
+from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from tests.support.agents.builders import make_book
 from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.embedded.rig import Rig, running
@@ -29,7 +29,7 @@ def said(prompt: str) -> str:
 
 def serve(rig: Rig, book: Book, answers: int) -> None:
     """Start a gateway on all questions so far, and stop it after so many answers."""
-    gateway = Gateway(rig.log, lambda: rig.now, [book])
+    gateway = EmbeddedGateway(rig.log, lambda: rig.now, [book])
     with closing(gateway.open()) as answering:
         gateway.answer(answering, rig.events(QuestionAsked))
 

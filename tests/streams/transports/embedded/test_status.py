@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.api.routes.overview import health_of
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.cli.live_connection import TELLTALE_TOPICS, live_logs
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.hours import TradingHours
@@ -25,7 +25,7 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.ops.status import OUT_OF_ORDER, BookStatus, status_of
 from quorum.streams.ops.status_board import StatusBoard
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.monitoring.metrics import REGISTRY, Standing
+from quorum.streams.supervisor.monitoring.metrics import REGISTRY, BookGauges
 from quorum.streams.transports.kafka.cluster import ABSENT
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.standing import standing_of
@@ -55,7 +55,7 @@ def status(rig: Rig, at: int = 0) -> BookStatus:
         found = status_of(watcher.overview.books[rig.log.book], rig.now)
     with closing(rig.log.follower(3_600)) as follower, patch("time.time_ns", lambda: rig.now):
         follower.catch_up()
-        sources = Sources(event_log=rig.log)
+        sources = ServedBooks(event_log=rig.log)
         sources.follower = follower
         ((source, timeline),) = sources.live().items()
         assert health_of(sources, source) == found
@@ -71,7 +71,7 @@ def status(rig: Rig, at: int = 0) -> BookStatus:
         stops: dict[tuple[str, str], float] = {
             (x.instrument, x.stop_kept): float(x.stops[0]) for x in found.holdings if x.stops
         }
-        assert standing_of(host, host.processed()) == Standing(found.state, found.money, stops)
+        assert standing_of(host, host.processed()) == BookGauges(found.state, found.money, stops)
     return found
 
 

@@ -21,7 +21,7 @@ from quorum.connectors.environment import WITHHELD
 from quorum.schemas.errors import KafkaError
 from quorum.streams.transports.kafka import tokens
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from quorum.streams.transports.kafka.tokens import Token, Tokens, new_client, oauth_token
+from quorum.streams.transports.kafka.tokens import BearerToken, Tokens, new_client, oauth_token
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.token_server import SECRET, TokenServer, token_server
 
@@ -69,7 +69,9 @@ def test_a_client_is_returned_once_it_has_its_token() -> None:
 
 def test_a_token_is_renewed_at_half_its_life_and_outlasts_an_outage(caplog: pytest.LogCaptureFixture) -> None:
     clock = Mock(return_value=0)
-    fetch = Mock(side_effect=[Token("a", 100), KafkaError("down"), Token("b", 200), KafkaError("down again")])
+    fetch = Mock(
+        side_effect=[BearerToken("a", 100), KafkaError("down"), BearerToken("b", 200), KafkaError("down again")]
+    )
     kept = Tokens(fetch, clock)
 
     def token_at(now: float) -> str:

@@ -18,13 +18,13 @@ from quorum.streams.transports.kafka import records
 from quorum.streams.transports.kafka.faust import header_decoding
 from quorum.streams.transports.kafka.records import LOST_HEADERS, JournalRecord, read_own
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers, pack
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from tests.support.architecture.tree import packages, sources
 from tests.support.fuzz.wire import PACKINGS, Raw, batch_of
 from tests.support.schemas.samples import full
 
 ENTRIES = [replace(full(ClockTicked), book="btc", seq=seq) for seq in (6, 7)]
-POSITION = Position({"btc": 7}, {"ticks": {"0": 12}})
+POSITION = SequencerCheckpoint({"btc": 7}, {"ticks": {"0": 12}})
 GENUINE = JournalRecord(partition_of("btc"), 0, pack([*map(encode, ENTRIES)]), frame_headers(POSITION, 2))
 
 
@@ -48,9 +48,9 @@ def test_the_position_counts_even_if_another_version_wrote_the_entries() -> None
         GENUINE._replace(partition=GENUINE.partition + 1),
         GENUINE._replace(value=b"\xff\n[["),
         GENUINE._replace(headers=frame_headers(POSITION, 1)),
-        GENUINE._replace(headers=frame_headers(Position({"btc": 6}), 2)),
-        GENUINE._replace(headers=frame_headers(Position({"btc": 2**63}), 2)),
-        GENUINE._replace(headers=frame_headers(Position({"btc": 7}, {"fills": {"0": -1}}), 2)),
+        GENUINE._replace(headers=frame_headers(SequencerCheckpoint({"btc": 6}), 2)),
+        GENUINE._replace(headers=frame_headers(SequencerCheckpoint({"btc": 2**63}), 2)),
+        GENUINE._replace(headers=frame_headers(SequencerCheckpoint({"btc": 7}, {"fills": {"0": -1}}), 2)),
         *(
             GENUINE._replace(headers=[("count", b"2"), ("position", position)])
             for position in (None, b"{}", b'{"seqs":{"\xff":1}}', b'{"a":' * 100_000)

@@ -20,7 +20,7 @@ from quorum.agents.commands.agent import COMMANDS
 from quorum.agents.delivery import deliver
 from quorum.agents.desk import Desk
 from quorum.agents.step import begin
-from quorum.connectors.alerts.message import REPEAT, Message
+from quorum.connectors.alerts.message import REPEAT, AlertMessage
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.connectors.models.budget import CapAlert
@@ -46,7 +46,7 @@ from quorum.schemas.events.operations import (
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.alerts.conditions import Conditions, Incidents, Problem, misrouted
+from quorum.streams.workers.alerts.conditions import ConditionWatch, Incidents, OpenProblem, misrouted
 from quorum.streams.workers.alerts.delivery import Courier, Dispatch
 from quorum.streams.workers.alerts.events import kind_of, report
 from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
@@ -69,7 +69,7 @@ class World:
         self.routes = msgspec.convert({"channels": {"a": HOOK}, "routes": [{"to": ["a"], **route}]}, Routes)
         self.book, self.now = book, T0
         self.topic: list[Change] = []
-        self.received: list[Message] = []
+        self.received: list[AlertMessage] = []
         self.writes_left = 1_000_000
         self.refuses: dict[str, Exception] = {}
         """What the channel raises, by the text of the notice."""
@@ -82,7 +82,7 @@ class World:
     def restart(self, history: Sequence[Change] | None = None) -> None:
         self.outbox = Outbox(self.routes, self._record, self.compacted() if history is None else history)
         self.courier = Courier("a", Dispatch(self.routes, {"a": self._send}), self.outbox, lambda: self.now)
-        self.conditions, self.incidents = Conditions(5.0), Incidents(self.outbox, 30)
+        self.conditions, self.incidents = ConditionWatch(5.0), Incidents(self.outbox, 30)
 
     def _record(self, events: Sequence[Change]) -> None:
         self.writes_left -= 1
@@ -90,7 +90,7 @@ class World:
             raise KafkaError("fenced")
         self.topic += events
 
-    def _send(self, message: Message) -> None:
+    def _send(self, message: AlertMessage) -> None:
         if message.notice.text in self.refuses:
             raise self.refuses[message.notice.text]
         self.received.append(message)
@@ -283,7 +283,7 @@ def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
 def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
     def pay_too_late(desk: Desk) -> None:
         desk.accounts.payments.forgotten_at = full(FundingPaid).occurred_at
-        deliver(desk, replace(full(FundingPaid), id=text, key=desk.instruments[0]))
+        deliver(desk, replace(full(FundingPaid), id=text, key=desk.instrument_ids[0]))
 
     assert kinds_of(*emitted(board.trip, "rolling_loss", 5.2)) == ["loss"]
     assert kinds_of(*emitted(board.trip, "data_gap", 61)) == ["stale-data"]
@@ -354,7 +354,9 @@ def test_books_that_miss_a_worker_together_share_one_alert_until_the_last_has_it
     def missing(books: str, seconds: int = 60) -> list[str]:
         for _ in range(seconds):
             world.now += NS_PER_S
-            world.incidents.update([Problem(f"{x}/desk", "worker", "critical", "no desk", x) for x in books], world.now)
+            world.incidents.update(
+                [OpenProblem(f"{x}/desk", "worker", "critical", "no desk", x) for x in books], world.now
+            )
         return [title.partition(":")[0] for title in world.deliver()]
 
     assert missing("ab", 2) + missing("abcd") == ["[critical] b"]

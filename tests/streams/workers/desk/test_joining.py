@@ -10,7 +10,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookRetirementRequested, ClockTicked
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka.wire import Position, frame_headers
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.worker import _joined
 from tests.support.schemas.samples import sparse
 
@@ -19,7 +19,7 @@ BOOK, NEIGHBOR, *_ = (name for name in map("b{}".format, range(99)) if partition
 
 def record(offset: int, seq: int, book: str = BOOK, kind: type[Event] = ClockTicked) -> JournalRecord:
     entry = replace(sparse(kind), book=book, seq=seq)
-    return JournalRecord(0, offset, encode(entry), frame_headers(Position({book: seq}), 1))
+    return JournalRecord(0, offset, encode(entry), frame_headers(SequencerCheckpoint({book: seq}), 1))
 
 
 @pytest.mark.parametrize(

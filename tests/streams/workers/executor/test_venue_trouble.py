@@ -20,7 +20,7 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.streams.ops import commands
 from quorum.streams.ops.overview import Overview
 from quorum.streams.transports.embedded import worker
-from quorum.streams.transports.embedded.executor import VenueExecutor
+from quorum.streams.transports.embedded.executor import EmbeddedVenueExecutor
 from quorum.streams.workers.alerts import worker as alerts
 from quorum.streams.workers.executor import live_executor
 from tests.support.agents.builders import BTC, at, make_book
@@ -122,8 +122,8 @@ def test_a_worker_fails_if_its_executor_leaves_an_entry_behind(monkeypatch: pyte
             stopping.set()
             yield 1
 
-    executor = VenueExecutor(Mock(errors=()), make_book(), "x", case.venue, Mock(), Mock())
+    executor = EmbeddedVenueExecutor(Mock(errors=()), make_book(), "x", case.venue, Mock(), Mock())
     vars(executor).update(_standby=cut_off(case), turns=without_log)
     case.faults.inject("maintenance", seconds=600)
     with pytest.raises(UnprotectedError, match=f"{BTC}: .* WITHOUT A STOP"):
-        worker.Worker(Mock(), Mock(), Mock(), Mock()).run({"executor": lambda: executor}, stopping)
+        worker.EmbeddedWorker(Mock(), Mock(), Mock(), Mock()).run({"executor": lambda: executor}, stopping)

@@ -18,7 +18,7 @@ from quorum.streams.hosting.agent_parts import ProcessingPart
 from quorum.streams.transports.kafka.faust.fetching import Fetched, OneWorker
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import Place
-from quorum.streams.workers.feeds.windows import Mark, bar_windows
+from quorum.streams.workers.feeds.windows import Watermark, bar_windows
 from quorum.streams.workers.feeds.workers import PartitionState, Processor
 from tests.support.archive.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
@@ -33,7 +33,10 @@ def fetched(start: int, end: int, first: int | None = None) -> Fetched:
     return Fetched(TP("ticks", 0), 1, start, cast("Any", records), end)
 
 
-def begun(position: PartitionState = PartitionState(-1, Mark(), 0, len(EVENTS)), start: Any = "earliest") -> Processor:  # noqa: B008 - frozen
+AT_THE_START = PartitionState(-1, Watermark(), 0, len(EVENTS))
+
+
+def begun(position: PartitionState = AT_THE_START, start: Any = "earliest") -> Processor:
     return Processor("bars", bar_windows(), {PLACE: position}, start, clock=lambda: AT + 10**16)
 
 
@@ -49,11 +52,11 @@ def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed:
     topic: dict[Place, list[SimpleNamespace]] = {("ticks", n): [] for n in range(3)}
     ends = dict.fromkeys(topic, 0)
 
-    def resume(offsets: Mapping[Place, int], mark: Mark) -> Processor:
+    def resume(offsets: Mapping[Place, int], mark: Watermark) -> Processor:
         states = {place: PartitionState(offsets.get(place, -1), mark, 0, end) for place, end in ends.items()}
         return Processor("bars", bar_windows(), states, "latest", clock=lambda: AT + 10**16)
 
-    processor, bars = resume({}, Mark()), list[Event]()
+    processor, bars = resume({}, Watermark()), list[Event]()
     while unsent or processor.next_offsets != ends:
         place, draw = random.choice([*topic]), random.random()
         if unsent and draw < 0.5:
@@ -94,7 +97,7 @@ def test_accepts_offsets_without_records() -> None:
 
 def test_omits_a_bar_whose_first_ticks_are_missing(caplog: pytest.LogCaptureFixture) -> None:
     complete = process(begun(), fetched(0, len(EVENTS)))
-    rest = process(begun(PartitionState(0, Mark(), 6, len(EVENTS))), fetched(6, len(EVENTS)))
+    rest = process(begun(PartitionState(0, Watermark(), 6, len(EVENTS))), fetched(6, len(EVENTS)))
     assert rest == [event for event in complete if event.id in {each.id for each in rest}]
     assert 0 < len(rest) < len(complete)
     assert "are left out" in caplog.text

@@ -31,7 +31,7 @@ from quorum.strategies.runtime import UntrustedError
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.feeds.feed_kinds import open_feed
-from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles
 from tests.support.agents.builders import bar, make_book, minutes_of
@@ -56,7 +56,7 @@ class Venue:
         (self.key,) = self.simulation.engine.markets
         self.url = stack.enter_context(serve(self._answer))
 
-    def _answer(self, request: Request) -> Response | None:
+    def _answer(self, request: HttpRequest) -> HttpResponse | None:
         self.paths.append(request.path)
         return self.simulation.answer(request)
 

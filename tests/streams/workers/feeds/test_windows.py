@@ -13,7 +13,7 @@ from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.archive.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.workers.feeds.windows import Mark, Windows, bar_windows, sentiment_windows
+from quorum.streams.workers.feeds.windows import Watermark, Windows, bar_windows, sentiment_windows
 from tests.support.archive.processed.bars import by_hand
 from tests.support.archive.processed.trades import AT, Trade, table, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
@@ -65,7 +65,10 @@ def test_a_successor_publishes_exactly_the_remaining_bars(
     cut = data.draw(st.integers(0, len(events)))
     first = bar_windows()
     emitted = feed(first, events[:cut])
-    position, mark = first.first_needed(PLACE, cut), msgspec.json.decode(msgspec.json.encode(first.mark), type=Mark)
+    position, mark = (
+        first.first_needed(PLACE, cut),
+        msgspec.json.decode(msgspec.json.encode(first.mark), type=Watermark),
+    )
     crashed = data.draw(st.integers(cut, len(events)))
     again = feed(first, events[cut:crashed], cut)  # published after the saved position, so repeated
     successor = bar_windows()
@@ -77,7 +80,7 @@ def test_a_successor_publishes_exactly_the_remaining_bars(
 
 def test_omits_an_interval_not_observed_from_its_start() -> None:
     windows = bar_windows()
-    windows.mark = Mark(complete_from=AT + 30 * NS_PER_S)
+    windows.mark = Watermark(complete_from=AT + 30 * NS_PER_S)
     emitted = feed(
         windows, [tick(trade(KEY, 1, 40 * NS_PER_S)), tick(trade(KEY, 2, 70 * NS_PER_S)), quote(AT + 10**13)]
     )

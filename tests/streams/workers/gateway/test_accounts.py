@@ -16,7 +16,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.workers.gateway.answer_cache import Recall, repeated
-from quorum.streams.workers.gateway.budgets import Account
+from quorum.streams.workers.gateway.budgets import BudgetAccount
 from tests.support.integration.model_clients import COST, WORST, paid_book
 from tests.support.replay.gateway import request, verdict
 from tests.support.schemas.samples import full
@@ -31,7 +31,7 @@ class Scene:
         self.now = T0
         self.book = paid_book(f"book-{secrets.token_hex(4)}", **caps)
         self.alerts: list[AlertRaised] = []
-        self.account = Account(self.book, self.alerts.append, lambda: self.now)
+        self.account = BudgetAccount(self.book, self.alerts.append, lambda: self.now)
 
     def call(self, number: int, at: int) -> tuple[ModelCallStarted, ModelCallEnded]:
         """Return the events of a call that another process made."""

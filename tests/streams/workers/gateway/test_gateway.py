@@ -29,7 +29,7 @@ from quorum.streams.workers.gateway import concurrent_calls, rate_limits
 from quorum.streams.workers.gateway.answering import Answering
 from quorum.streams.workers.gateway.concurrent_calls import Asking
 from quorum.streams.workers.gateway.gateway import OffsetTracker
-from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
+from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, CallRate, Circuit, ModelLimits
 from tests.support.patience import PATIENCE_S
 from tests.support.replay.gateway import book, request
 
@@ -55,7 +55,7 @@ class Scene:
     def __init__(self, words: Voter, chart: Voter | None = None, **terms: Any) -> None:
         self.now = request().observed_at + 40 * NS_PER_MS
         voters = {("b", "words"): words, ("b", "chart"): chart or Fake(lambda _: HOLD)}
-        self.asking = Asking(voters, lambda: self.now, {("b", "words"): Terms(**terms)})
+        self.asking = Asking(voters, lambda: self.now, {("b", "words"): ModelLimits(**terms)})
 
     def answers(self, count: int) -> list[Verdict]:
         """Wait for exactly this number of answers."""
@@ -235,7 +235,7 @@ def test_limits_concurrent_calls() -> None:
 
 def test_a_rate_limited_request_waits_only_if_it_can_meet_its_deadline() -> None:
     words = Fake(lambda _: HOLD)
-    scene = Scene(words, rate=Rate(2))
+    scene = Scene(words, rate=CallRate(2))
     start = scene.now
     for number, patience_s in enumerate((30, 30, 59, 61)):
         scene.asking.ask(request(0, id=f"r{number}", deadline_at=start + patience_s * NS_PER_S))
@@ -250,7 +250,7 @@ def test_a_rate_limited_request_waits_only_if_it_can_meet_its_deadline() -> None
 
 
 def test_calls_of_other_gateways_count_toward_the_rate() -> None:
-    scene = Scene(Fake(lambda _: HOLD), rate=Rate(1))
+    scene = Scene(Fake(lambda _: HOLD), rate=CallRate(1))
     scene.asking.record_call(("b", "words"), scene.now)
     scene.asking.ask(request())
     (failure,) = scene.answers(1)

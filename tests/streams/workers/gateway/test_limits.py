@@ -13,8 +13,8 @@ from quorum.streams.workers.gateway.rate_limits import (
     MIN_CALLS,
     OPEN_NS,
     WINDOW_NS,
+    CallRate,
     Circuit,
-    Rate,
     endpoint_of,
     terms_of,
 )
@@ -24,7 +24,7 @@ T0 = 1_700_000_000 * NS_PER_S
 
 @given(st.integers(1, 5), st.lists(st.integers(0, 40), max_size=40))
 def test_never_exceeds_the_rate_in_any_minute(calls_per_min: int, pauses_s: list[int]) -> None:
-    rate, now, made = Rate(calls_per_min), T0, []
+    rate, now, made = CallRate(calls_per_min), T0, []
     for pause_s in pauses_s:
         now += pause_s * NS_PER_S
         if rate.free_at() <= now:

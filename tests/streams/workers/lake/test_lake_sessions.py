@@ -18,7 +18,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.api.served_books import Sources
+from quorum.api.served_books import ServedBooks
 from quorum.archive.lake.compact import compact
 from quorum.connectors.files.trust import trust
 from quorum.connectors.store.protocol import FolderStore
@@ -342,7 +342,7 @@ def test_every_reader_of_runs_takes_a_lake(rig: Rig, tmp_path: Path) -> None:
     succeed("audit", tmp_path / "changed")
     assert "is not a lake" in refusal("audit", tmp_path / "changed", "--book", NAME)
     with open_sources([str(lake)], "") as folders:
-        timeline = asyncio.run(Sources(folders).open(f"run:{NAME}"))
+        timeline = asyncio.run(ServedBooks(folders).open(f"run:{NAME}"))
     assert list(timeline.of(OrderFilled)) == fills
     assert any("were simulated" in caveat for caveat in timeline.caveats)
 

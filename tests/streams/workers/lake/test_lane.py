@@ -9,10 +9,10 @@ import pyarrow as pa
 import pytest
 from confluent_kafka import Message
 
-from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import Fields, raw_records, raw_table
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from quorum.schemas.wire import Headers
@@ -22,8 +22,8 @@ from quorum.streams.workers.lake.segments import (
     LOOSE_ROWS,
     SEGMENT_BYTES,
     SEGMENT_ROWS,
+    ArchiveOffset,
     PartitionArchiver,
-    Position,
     archive,
     locate,
 )
@@ -42,7 +42,7 @@ def table(offsets: Sequence[int]) -> pa.Table:
 
 def archiver(held: Sequence[KafkaRecord], now: float = 0.0) -> PartitionArchiver:
     created = PartitionArchiver(*PLACE)
-    created.position = Position(Chain(FolderStore(Path("unused")), *PLACE), held[0].offset if held else 0)
+    created.position = ArchiveOffset(ManifestChain(FolderStore(Path("unused")), *PLACE), held[0].offset if held else 0)
     created.add(Fields.of(held), now)
     return created
 
@@ -107,23 +107,23 @@ def test_completes_a_plan_whose_last_records_were_compacted() -> None:
 @pytest.mark.parametrize(("planned", "made"), [(5, 5), (10, 10), (14, 0)])
 def test_writes_the_segment_that_a_predecessor_planned(tmp_path: Path, planned: int, made: int) -> None:
     store = FolderStore(tmp_path)
-    assert Chain(store, *PLACE).plan(0, planned) == planned
-    chain = Chain(store, *PLACE)
+    assert ManifestChain(store, *PLACE).plan(0, planned) == planned
+    chain = ManifestChain(store, *PLACE)
     assert chain.next() is None
-    done = archive(Position(chain, 0), 10, table(range(10)))
+    done = archive(ArchiveOffset(chain, 0), 10, table(range(10)))
     if not made:
         assert done == planned, "more records are needed"
-        done = archive(Position(chain, 0), planned, table(range(planned)))
-    assert isinstance(done, Manifest)
+        done = archive(ArchiveOffset(chain, 0), planned, table(range(planned)))
+    assert isinstance(done, SegmentManifest)
     assert (done.first, done.next, done.rows) == (0, planned, planned)
     assert list(records_of(store, done)) == records(range(planned))
-    assert Chain(store, *PLACE).next() == planned
+    assert ManifestChain(store, *PLACE).next() == planned
 
 
 def test_a_replaced_archiver_cannot_change_the_lake(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    late = Position(Chain(store, *PLACE), 0)
-    archive(Position(Chain(store, *PLACE), 0), 5, table(range(5)))
+    late = ArchiveOffset(ManifestChain(store, *PLACE), 0)
+    archive(ArchiveOffset(ManifestChain(store, *PLACE), 0), 5, table(range(5)))
     before = {each.key: store.get(each.key) for each in store.list("")}
     with pytest.raises(StoreError, match="another archiver"):
         archive(late, 10, table(range(10)))
@@ -132,22 +132,22 @@ def test_a_replaced_archiver_cannot_change_the_lake(tmp_path: Path) -> None:
 
 def test_completes_a_commit_interrupted_after_its_manifest(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    done = archive(Position(Chain(store, *PLACE), 0), 5, table(range(5)))
-    assert isinstance(done, Manifest)
+    done = archive(ArchiveOffset(ManifestChain(store, *PLACE), 0), 5, table(range(5)))
+    assert isinstance(done, SegmentManifest)
     folder = "manifests/ticks/0003/"
     complete = {each.key: store.get(each.key) for each in store.list(folder)}
     for gone in ("head", ""):
         store.put(f"{folder}{0:020d}.plan", b'{"next":5}')
         if gone:
             store.delete(f"{folder}{gone}")
-        assert Chain(store, *PLACE).next() == 5
+        assert ManifestChain(store, *PLACE).next() == 5
         assert {each.key: store.get(each.key) for each in store.list(folder)} == complete
 
 
 def test_resumes_at_the_end_of_the_archive_or_reports_why_not(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
     assert locate(store, *PLACE, {PLACE: (7, 9)}).first == 7, "a new lake begins at the first record that is kept"
-    archive(Position(Chain(store, *PLACE), 7), 20, table(range(7, 20)))
+    archive(ArchiveOffset(ManifestChain(store, *PLACE), 7), 20, table(range(7, 20)))
     assert locate(store, *PLACE, {PLACE: (0, 40)}).first == 20
     assert locate(store, *PLACE, {PLACE: (20, 20)}).first == 20
     with pytest.raises(StoreError, match="deleted offsets 20 to 24"):

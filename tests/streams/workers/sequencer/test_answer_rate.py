@@ -10,7 +10,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import TARGETS_AT_ONCE, Intake
 from tests.support.agents.builders import at, bar, make_book
 
@@ -22,6 +22,6 @@ def test_each_bar_allows_one_answer(answers_per_bar: int, refused: int) -> None:
     events = [bar(1, 100.0), *[answer] * answers_per_bar] * (TARGETS_AT_ONCE + 100)
     intake, found = Intake([book]), 0
     for n, event in enumerate(events):
-        record = Record(TOPIC_OF[type(event)], 0, n, now // NS_PER_MS, encode(replace(event, id=str(n))))
+        record = RawRecord(TOPIC_OF[type(event)], 0, n, now // NS_PER_MS, encode(replace(event, id=str(n))))
         found += isinstance(intake.accept(record, now), RecordRefused)
     assert found == refused

@@ -140,10 +140,10 @@ def test_records_that_piled_up_during_an_outage_come_in_order(seed: int, monkeyp
 def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sharing, "MAX_KEPT_BYTES", 40_000)
     stage, counts = Stage(seed), Counter[str]()
-    kernel, random, poll = stage.kernel, stage.random, inputs.Inputs.poll
+    kernel, random, poll = stage.kernel, stage.random, inputs.InputPartitions.poll
     calm_at, end_at = START + 20 * NS_PER_S, START + 30 * NS_PER_S
 
-    def unreliable(self: inputs.Inputs, wait_s: float) -> object:
+    def unreliable(self: inputs.InputPartitions, wait_s: float) -> object:
         records = poll(self, wait_s)
         if kernel.now < calm_at and random.random() < 0.02:
             counts["failures"] += 1
@@ -168,7 +168,7 @@ def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, m
             kernel.sleep(3 if kernel.now < calm_at and random.random() < 0.02 else random.random() / 20)
         follower.catch_up()
 
-    monkeypatch.setattr(inputs.Inputs, "poll", unreliable)
+    monkeypatch.setattr(inputs.InputPartitions, "poll", unreliable)
     stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])
     assert counts["failures"]
     assert counts["readers"] == 1
@@ -214,14 +214,14 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         for follower in (stuck, other, stuck, other):
             follower.turn()
         assert (len(stage.readers.open), other.inputs.is_behind) == (1, False)
-        monkeypatch.setattr(inputs.Inputs, "poll", hang)
+        monkeypatch.setattr(inputs.InputPartitions, "poll", hang)
         Thread(stage.kernel, target=stuck.turn).start()
         stage.kernel.sleep(2)
         other.turn()
         assert other.inputs.is_behind
-        monkeypatch.delattr(inputs.Inputs, "ends")  # a real consumer would make it wait for the other thread
+        monkeypatch.delattr(inputs.InputPartitions, "ends")  # a real consumer would make it wait for the other thread
         assert len(other.inputs.lags()) == TICKS.partitions
-        monkeypatch.setattr(inputs.Inputs, "ends", lambda _: (), raising=False)
+        monkeypatch.setattr(inputs.InputPartitions, "ends", lambda _: (), raising=False)
 
     stage.run(watch)
 
@@ -232,7 +232,9 @@ def test_the_lag_counts_the_offsets_left_where_the_end_is_known(monkeypatch: pyt
 
     def follow() -> None:
         for end, lag in ((RECORDS + 10, 10), (RECORDS - 1, 0)):
-            monkeypatch.setattr(inputs.Inputs, "ends", lambda _, end=end: [(TICKS.name, 0, end), (TICKS.name, 1, -1)])
+            monkeypatch.setattr(
+                inputs.InputPartitions, "ends", lambda _, end=end: [(TICKS.name, 0, end), (TICKS.name, 1, -1)]
+            )
             follower = Follower(stage, "A")
             follower.begin()
             follower.catch_up()
@@ -251,7 +253,7 @@ def test_a_failed_read_ends_every_sequencer_that_shares_it() -> None:
         for follower in (first, other):
             follower.begin()
             follower.turn()
-        with patch.object(inputs.Inputs, "poll", side_effect=RecreatedError), pytest.raises(RecreatedError):
+        with patch.object(inputs.InputPartitions, "poll", side_effect=RecreatedError), pytest.raises(RecreatedError):
             first.turn()
         with pytest.raises(KafkaError):  # or it would use its offsets in the new topic
             other.turn()

@@ -21,7 +21,7 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import STALE_NS, Intake, alert_about, head_of, identity_of
 from tests.support.agents.builders import bar
 from tests.support.schemas.samples import sparse
@@ -48,12 +48,12 @@ def trade(number: int = 1, key: str = "BTC/USD@x", at: int = NOW) -> TradeTicked
     return TradeTicked(id=name, key=key, occurred_at=at, observed_at=at, price=1.0, size=1.0, side="buy")
 
 
-def record(event: Event | bytes | None, topic: str = "ticks", written: int = NOW, offset: int = 0) -> Record:
+def record(event: Event | bytes | None, topic: str = "ticks", written: int = NOW, offset: int = 0) -> RawRecord:
     value = encode(event) if isinstance(event, Event) else event
-    return Record(topic, 0, offset, written // NS_PER_MS, value)
+    return RawRecord(topic, 0, offset, written // NS_PER_MS, value)
 
 
-def accept(intake: Intake, received: Record) -> Sequence[str] | str:
+def accept(intake: Intake, received: RawRecord) -> Sequence[str] | str:
     """Return the books that a record is for, or the reason for its refusal."""
     accepted = intake.accept(received, NOW)
     return accepted.reason if isinstance(accepted, RecordRefused) else accepted[1]
@@ -63,12 +63,12 @@ def tweet(key: str) -> TweetPosted:
     return TweetPosted(id=f"t{key}", key=key, occurred_at=NOW, observed_at=NOW, author="a", text="up")
 
 
-def command(name: str, reason: str = "") -> Record:
+def command(name: str, reason: str = "") -> RawRecord:
     paused = BookPaused(id=f"{name}{reason}", key=name, occurred_at=NOW, observed_at=NOW, operator="o", reason=reason)
     return record(paused, "control")
 
 
-def change(name: str, settings: str, number: int = 0) -> Record:
+def change(name: str, settings: str, number: int = 0) -> RawRecord:
     asked = BookChangeRequested(
         id=f"{name}{number}", key=name, occurred_at=NOW, observed_at=NOW, operator="o", settings=settings
     )
@@ -139,7 +139,7 @@ def test_a_change_request_starts_a_new_book_but_not_a_retired_one() -> None:
     ],
     ids=lambda invalid: invalid if isinstance(invalid, str) else "",
 )
-def test_rejects_invalid_records_with_position_and_reason(invalid: Record, reason: str) -> None:
+def test_rejects_invalid_records_with_position_and_reason(invalid: RawRecord, reason: str) -> None:
     letter = Intake([ALPHA]).accept(invalid, NOW)
     assert isinstance(letter, RecordRefused)
     assert reason in letter.reason

@@ -20,7 +20,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer import sequencer as module
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry
@@ -70,7 +70,7 @@ class Inputs:
         self.stopping = threading.Event()
         self._world, self._until, self._next = world, until, world.now + 5 * NS_PER_S
 
-    def poll(self, wait_s: float, gather_s: float, instruments: object) -> list[Record]:
+    def poll(self, wait_s: float, gather_s: float, instruments: object) -> list[RawRecord]:
         self._world.now += max(round(wait_s * NS_PER_S), 10 * NS_PER_MS)
         if self._world.now >= self._until:
             self.stopping.set()
@@ -121,7 +121,7 @@ class World:
         self.entries: list[tuple[int, Event]] = []
         """Entries, each with the true time at which it was written."""
         self.refused: list[str] = []
-        self.late: list[Record] = []
+        self.late: list[RawRecord] = []
         """Records that arrive together, 5 s before the next run ends."""
         self.seqs: dict[str, int] = {}
         self.last: dict[str, int] = {}
@@ -150,7 +150,7 @@ class World:
         Sequencer(kafka, partition, registry, start="earliest", clock=clock, latest=clock.latest).run(inputs.stopping)
         return Span(self.entries[before:])
 
-    def price(self, age_s: int) -> Record:
+    def price(self, age_s: int) -> RawRecord:
         number, at = next(self._numbers), self.now - age_s * NS_PER_S
         tick = TradeTicked(
             id=market_id(BTC, "trade", number),
@@ -161,7 +161,7 @@ class World:
             size=1.0,
             side="buy",
         )
-        return Record("ticks", 0, number, at // NS_PER_MS, encode(tick))
+        return RawRecord("ticks", 0, number, at // NS_PER_MS, encode(tick))
 
 
 @pytest.fixture
@@ -213,9 +213,9 @@ def test_a_wrong_clock_is_reported_as_a_reason_not_to_be_ready(world: World, off
 
 
 def test_of_texts_only_a_future_one_is_refused_by_a_sequencer_that_does_not_refuse_for_all(world: World) -> None:
-    def text(at: int) -> Record:
+    def text(at: int) -> RawRecord:
         tweet = TweetPosted(id=str(at), key="BTC", occurred_at=at, observed_at=at, author="ann", text="up")
-        return Record("tweets", 0, 0, at // NS_PER_MS, encode(tweet))
+        return RawRecord("tweets", 0, 0, at // NS_PER_MS, encode(tweet))
 
     world.books.append(make_book(name="a-first"))
     assert partition_of("a-first") != partition_of(BOOK.name)
@@ -230,7 +230,7 @@ def test_of_texts_only_a_future_one_is_refused_by_a_sequencer_that_does_not_refu
 def test_a_slow_command_is_no_backlog(world: World) -> None:
     times: dict[str, Any] = {"occurred_at": world.now, "observed_at": world.now}
     asked = TradeRequested(id="slow", key=BOOK.name, operator="ann", instrument=BTC, target="flat", **times)
-    world.late = [Record("control", 0, 0, world.now // NS_PER_MS, encode(asked))]
+    world.late = [RawRecord("control", 0, 0, world.now // NS_PER_MS, encode(asked))]
     assert world.run(30).backlogs == 0
     assert "slow" in [entry.id for _, entry in world.entries]
 
@@ -238,7 +238,7 @@ def test_a_slow_command_is_no_backlog(world: World) -> None:
 def test_a_kill_from_a_fast_clock_is_journaled_at_once_and_can_be_audited(world: World) -> None:
     at = world.now + HOUR_S * NS_PER_S
     kill = KillSwitchPulled(id="fast", key=BOOK.name, operator="ann", occurred_at=at, observed_at=at)
-    world.late = [Record("control", 0, 0, at // NS_PER_MS, encode(kill))]
+    world.late = [RawRecord("control", 0, 0, at // NS_PER_MS, encode(kill))]
     world.run(10)
     (entry,) = (entry for _, entry in world.entries if entry.id == "fast")
     assert max(each.observed_at for _, each in world.entries) < world.now + NS_PER_S

@@ -12,7 +12,7 @@ from faust.serializers import codecs
 from msgspec.structs import replace
 
 from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.manifests import ManifestChain
 from quorum.archive.lake.records import segments_of
 from quorum.archive.reader.refused_records import read_refused
 from quorum.archive.sql.database import lake_database
@@ -28,7 +28,7 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.transports.kafka.records import read_own
-from quorum.streams.transports.raw_records import Record, refusal
+from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.sequencer.intake import head_of
 from tests.support.archive.processed.lakes import WRITTEN_MS, write_lake
 from tests.support.cli.commands import quorum
@@ -60,7 +60,7 @@ def test_readers_of_kafka_see_the_same_event(serialize: Serializer, event: Event
 def test_the_lake_keeps_the_bytes_and_shows_the_event(serialize: Serializer, event: Event, tmp_path: Path) -> None:
     store, record = FolderStore(tmp_path), KafkaRecord(0, WRITTEN_MS, 0, framed(event.key), b"", serialize(event))
     topic = TOPIC_OF[type(event)]
-    manifest = Chain(store, topic, 0).commit(0, 1, [record])
+    manifest = ManifestChain(store, topic, 0).commit(0, 1, [record])
     assert list(segments_of(store, [manifest], {})) == [[(manifest, [record])]]
     query = f"SELECT typed.id, typed.seq, raw.value FROM {view_name(type(event))} typed, {topic} raw"
     with lake_database(store, query) as database:
@@ -69,7 +69,7 @@ def test_the_lake_keeps_the_bytes_and_shows_the_event(serialize: Serializer, eve
 
 def test_a_replay_knows_which_framed_record_was_refused(tmp_path: Path) -> None:
     at = TRADE.observed_at
-    write_lake(tmp_path, [refusal(Record("ticks", 0, 7, 0, framed(TRADE)), "", "too late", at + 10**12)])
+    write_lake(tmp_path, [refusal(RawRecord("ticks", 0, 7, 0, framed(TRADE)), "", "too late", at + 10**12)])
     assert [(each.key, each.offset) for each in read_refused(tmp_path, at, at + 1)] == [(TRADE.key, 7)]
 
 

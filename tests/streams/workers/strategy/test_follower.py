@@ -16,7 +16,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyFailed, TargetsStated
 from quorum.schemas.topics import EXTERNAL_TARGETS, TARGETS
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import TARGETS_AT_ONCE, Intake
 from tests.support.agents.answers import filled
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, resume, target_book
@@ -132,7 +132,7 @@ def test_an_entry_waits_for_the_risk_file(answer: str, quantity: Decimal | None)
 
 
 def refusal(intake: Intake, event: Event, topic: str = EXTERNAL_TARGETS) -> str:
-    found = intake.accept(Record(topic, 0, 0, event.observed_at // NS_PER_MS, encode(event)), event.observed_at)
+    found = intake.accept(RawRecord(topic, 0, 0, event.observed_at // NS_PER_MS, encode(event)), event.observed_at)
     return found.reason if isinstance(found, RecordRefused) else ""
 
 

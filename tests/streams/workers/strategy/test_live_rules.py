@@ -19,9 +19,9 @@ from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, Trad
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.storage.warm_up_bars import histories
-from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.follower import StrategyFollower
 from quorum.streams.ops.change_preview import rule_effects
-from quorum.streams.transports.raw_records import Record
+from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import Intake, alert_about
 from tests.support.agents.builders import BTC, ETH, at, bar, make_input, resume
 from tests.support.agents.scene import all_of, only
@@ -36,7 +36,7 @@ def request(book: Book) -> BookChangeRequested:
 
 def test_the_sequencer_refuses_code_that_is_not_trusted() -> None:
     book = book_with("1 / 0")
-    letter = Intake([]).accept(Record("control", 0, 0, 0, encode(request(book))), at(0))
+    letter = Intake([]).accept(RawRecord("control", 0, 0, 0, encode(request(book))), at(0))
     assert isinstance(letter, RecordRefused)
     alert = alert_about(letter, "book")
     assert alert is not None
@@ -47,11 +47,11 @@ def test_the_sequencer_refuses_code_that_is_not_trusted() -> None:
 def test_a_trusted_file_that_does_not_load_blocks_its_book(series: str, reason: str) -> None:
     host = LiveBook(book_with(series))
     assert reason in only(StrategyFailed, host.journal).error
-    assert "rule" in host.desk.breakers.constraints
+    assert "rule" in host.desk.breakers.restrictions
 
 
 def test_no_untrusted_code_runs_from_a_journal_or_a_snapshot() -> None:
-    first, second, third = LiveBook(book_with()), Follower("book"), Follower("book")
+    first, second, third = LiveBook(book_with()), StrategyFollower("book"), StrategyFollower("book")
     second.feed(first.journal)
     assert third.restore(first.follower.snapshot()), "no older snapshot is tried"
     for follower in second, third:

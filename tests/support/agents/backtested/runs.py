@@ -18,7 +18,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.series.define import Bar, Definition, rule
 from quorum.series.portfolio import Day, portfolio
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from tests.support.pinned import pinned
 from tests.support.simulation.hostile import START, Row, frame_of
 
@@ -30,7 +30,7 @@ class Replayed:
 
     def __init__(self, book: Book, strategy: Definition, frame: Frame, exchange: SimulatedExchange) -> None:
         self.book, self.frame = book, frame
-        self.loop = Backtest(book, Data(()), None, exchange, self, host=lambda desk: Host(desk, strategy=strategy))
+        self.loop = Backtest(book, Data(()), None, exchange, self, host=lambda desk: CodeHost(desk, strategy=strategy))
         self.entries: list[Event] = []
         self.events: list[Event] = []
 

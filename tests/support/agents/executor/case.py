@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.builders import BTC
 from tests.support.agents.executor.world import ACCOUNT, KINDS, Clock, World, market_of
 
@@ -28,7 +28,7 @@ every_kind = pytest.mark.parametrize("kind", KINDS)
 class Case(World):
     def __init__(self, kind: str = "spot", coins: int = 0, bases: Sequence[str] = ("BTC",), **limits: Any) -> None:
         clock = Clock()
-        engine = Engine([market_of(kind, base) for base in bases], {"USDT": D(10_000), "BTC": D(coins)}, clock)
+        engine = MatchingEngine([market_of(kind, base) for base in bases], {"USDT": D(10_000), "BTC": D(coins)}, clock)
         for key in engine.markets:
             engine.set_price(key, D(100))
         venue = DirectVenue(engine)

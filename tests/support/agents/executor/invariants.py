@@ -27,7 +27,7 @@ from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, 
 from quorum.schemas.venue import TradeReport
 from quorum.streams.workers.executor.topics import _find_orphans
 from quorum.testkit.venue.account import UNIT
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.world import PLENTY, World
 
 ZERO = Decimal(0)
@@ -36,7 +36,7 @@ DRIFT = Decimal("1.2")
 """Factor by which a price may exceed the one at which the executor has found a quantity too small to trade."""
 
 
-def is_foreign(engine: Engine, trade: TradeReport) -> bool:
+def is_foreign(engine: MatchingEngine, trade: TradeReport) -> bool:
     return engine.orders[int(trade.venue_order)].placement.id.startswith(OUTSIDERS)
 
 
@@ -217,7 +217,7 @@ def check_lives(orders: Sequence[Event], fills: Sequence[Event], restated: Colle
     assert left.keys() <= accepted, "an order was never answered"
 
 
-def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: Engine) -> None:
+def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: MatchingEngine) -> None:
     """Check that the venue got each order once, after it was recorded, and that its trades are those on `fills`."""
     known = [order for order in orders if isinstance(order, OrderRequested)]
     assert not _find_orphans(known, fills)[1], "a restart would take the log for damaged"

@@ -28,7 +28,7 @@ from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.workers.executor.driver import Driver, Standby
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import FAULTS, Call, Fault, Faults
 from tests.support.agents.executor.invariants import (
     OUTSIDERS,
@@ -123,7 +123,7 @@ class Session:
         savings = Decimal(random.choice((0, 50)) if markets[0].kind == "spot" else 0)
         balances = {"USDT": PLENTY / 100, "BNB": Decimal(100), "BTC": savings}
         fee_in = random.choice(("quote", "received", "BNB"))
-        self.engine = Engine(
+        self.engine = MatchingEngine(
             markets, balances, self.clock, fee_in=fee_in, unique_ids="all" if markets[0].has_unique_ids else "none"
         )
         for market in markets:

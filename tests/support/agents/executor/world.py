@@ -15,21 +15,21 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import step
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import ClockTicked, Command, TradeRequested, WriteOffRequested
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.streams.workers.executor.driver import Driver
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.builders import T0, make_book
 from tests.support.agents.scene import all_of
 
 E = TypeVar("E", bound=Event)
 PLENTY = Decimal(10_000_000)
-ACCOUNT = Account(
+ACCOUNT = AccountSettings(
     max_order_notional=PLENTY, max_position_notional=PLENTY, max_orders_per_day=1000, max_daily_loss=PLENTY
 )
 KINDS: dict[str, dict[str, Any]] = {
@@ -89,7 +89,12 @@ class Topics:
 
 class World:
     def __init__(
-        self, engine: Engine, venue: Venue, advance: Callable[[float], object], account: Account = ACCOUNT, **book: Any
+        self,
+        engine: MatchingEngine,
+        venue: Venue,
+        advance: Callable[[float], object],
+        account: AccountSettings = ACCOUNT,
+        **book: Any,
     ) -> None:
         self.engine, self.venue, self.advance, self.account = engine, venue, advance, account
         self.markets = {market.instrument: market for market in venue.markets()}
@@ -123,7 +128,7 @@ class World:
         risk = {"manual_trades": True} | book.pop("risk", {})
         settings = make_book(instruments, models=book.pop("models", 0), risk=risk, **{"cash": str(PLENTY)} | book)
         self.desk = Desk(replace(settings, accounts={"x": account}))
-        self._host = Host(self.desk)
+        self._host = CodeHost(self.desk)
         bar_ns = settings.features.bar_s * NS_PER_S
         for bars in range(4, 0, -1):
             for key in self.markets:
@@ -137,7 +142,7 @@ class World:
         self._seq += 1
         at = self.engine.clock() - age_ns
         self.record(kind(id=f"input-{self._seq}", key=key, occurred_at=at, observed_at=at, **fields))
-        if closed := [(self.desk.holdings[key], bar) for bar in self.desk.closed_bars]:
+        if closed := [(self.desk.instruments[key], bar) for bar in self.desk.closed_bars]:
             self._host.answer(closed, at, self.record)
         self._decide(at)
 
@@ -187,7 +192,7 @@ class World:
         decided = step(self.desk, replace(event, seq=self.desk.seq + 1))
         self.decisions += decided
         for approval in all_of(TradeApproved, decided):
-            price = self.desk.holdings[approval.key].market.price
+            price = self.desk.instruments[approval.key].market.price
             self.last_prices[approval.id] = Decimal(str(price))
         self.orders += [each for each in decided if isinstance(each, Request)]
 
@@ -230,7 +235,7 @@ class World:
 
     def open_breaker(self) -> str:
         """Return the name of a breaker that is open on the whole book, or an empty string."""
-        return next((name for name, each in self.desk.breakers.constraints.items() if each.source == "breaker"), "")
+        return next((name for name, each in self.desk.breakers.restrictions.items() if each.source == "breaker"), "")
 
     def written(self, kind: type[E]) -> list[E]:
         return [event for event in (*self.fills, *self.decisions) if isinstance(event, kind)]

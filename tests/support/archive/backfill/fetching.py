@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from quorum.archive.backfill.exchange_history import Venue, connect
+from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
 from quorum.archive.backfill.progress import BackfillRequest
-from quorum.archive.backfill.run import Outcome, Progress, backfill
+from quorum.archive.backfill.run import BackfillResult, Progress, backfill
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from tests.support.archive.backfill.exchanges import MINUTE_MS, Market, serving
@@ -50,12 +50,14 @@ def unthrottled(name: str, urls: dict[str, str]) -> Any:
     return exchange
 
 
-def fetch(root: Path | Store, market: Market, request: BackfillRequest, progress: Progress = lambda _: None) -> Outcome:
+def fetch(
+    root: Path | Store, market: Market, request: BackfillRequest, progress: Progress = lambda _: None
+) -> BackfillResult:
     """Serve a market and backfill the requested data from it."""
     store = FolderStore(root) if isinstance(root, Path) else root
 
-    async def run(urls: dict[str, str]) -> Outcome:
-        async with Venue(unthrottled(request.exchange, urls), request.symbol) as venue:
+    async def run(urls: dict[str, str]) -> BackfillResult:
+        async with ExchangeMarket(unthrottled(request.exchange, urls), request.symbol) as venue:
             return await backfill(venue, store, request, progress)
 
     with serving(request.exchange, market) as urls:

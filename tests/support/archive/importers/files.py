@@ -10,15 +10,15 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import ImportReport
 from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import Settings
+from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.layout import SCHEMAS, TOPIC_FOLDERS
 
-BARS = Settings(kind="bars", instrument="BTC/USD@test", max_lost_pct=100)
-TICKS = Settings(kind="ticks", instrument="BTC/USD@test", max_lost_pct=100)
-TWEETS = Settings(kind="tweets", key="BTC", source="someone", max_lost_pct=100)
-NEWS = Settings(kind="news", key="BTC", source="paper", max_lost_pct=100)
+BARS = ImportSettings(kind="bars", instrument="BTC/USD@test", max_lost_pct=100)
+TICKS = ImportSettings(kind="ticks", instrument="BTC/USD@test", max_lost_pct=100)
+TWEETS = ImportSettings(kind="tweets", key="BTC", source="someone", max_lost_pct=100)
+NEWS = ImportSettings(kind="news", key="BTC", source="paper", max_lost_pct=100)
 """These accept any loss, because one bad row is a large share of a small file."""
 START_S = 1_500_000_000
 START = START_S * 1_000_000_000
@@ -47,7 +47,9 @@ def zip_file(path: Path, **members: str) -> Path:
     return path
 
 
-def imported(path: Path, settings: Settings, root: Path | None = None, *, dry: bool = False) -> list[Report]:
+def imported(
+    path: Path, settings: ImportSettings, root: Path | None = None, *, dry: bool = False
+) -> list[ImportReport]:
     """Import one file into `root`, by default an archive beside the file."""
     return list(import_files([path], root or path.parent / "archive", settings, dry=dry))
 

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import Chain
-from quorum.connectors.store.protocol import FolderStore, Listed
+from quorum.archive.lake.manifests import ManifestChain
+from quorum.connectors.store.protocol import FolderStore, ListedObject
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookPaused, ClockTicked
@@ -71,7 +71,7 @@ def segments(topic: str, count: int, rows: int = 10) -> list[tuple[int, int, lis
 
 def fill(store: FolderStore, topic: str, partition: int, found: Sequence[tuple[int, int, list[KafkaRecord]]]) -> None:
     """Write segments to a partition as an archiver does."""
-    chain = Chain(store, topic, partition)
+    chain = ManifestChain(store, topic, partition)
     chain.next()
     for first, next_, records in found:
         assert chain.plan(first, next_) == next_
@@ -124,5 +124,5 @@ class Dying(FolderStore):
             raise Crash
 
 
-def everything(store: FolderStore) -> Iterator[Listed]:
+def everything(store: FolderStore) -> Iterator[ListedObject]:
     return store.list("")

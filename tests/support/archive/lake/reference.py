@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
 
-from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.archive.lake.chains import read_settled
 from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import raw_records
@@ -14,7 +14,7 @@ from quorum.archive.lake.records import read_table
 from quorum.connectors.store.protocol import Store
 
 
-def records_of(store: Store, manifest: Manifest, moved: Mapping[str, str] | None = None) -> list[KafkaRecord]:
+def records_of(store: Store, manifest: SegmentManifest, moved: Mapping[str, str] | None = None) -> list[KafkaRecord]:
     if moved is None:
         moved = read_settled(store, manifest.topic, manifest.partition, []).moved
     return raw_records(read_table(store, [manifest], moved))

@@ -10,7 +10,7 @@ from math import inf
 from typing import Any
 from unittest.mock import patch
 
-from quorum.connectors.feeds.exchange import Exchange
+from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.lazy_ccxt import ccxt
@@ -99,13 +99,13 @@ class FaultyVenue:
         self.retry_at, self.apiKey, self.precisionMode = 0.0, "", None
         self.feature_value = lambda *_: 500
 
-    def feed(self, publish: Any = ("bars", "quotes"), **settings: Any) -> Exchange:
+    def feed(self, publish: Any = ("bars", "quotes"), **settings: Any) -> CcxtFeed:
         keys = {"A": "A", "B": "B"}
         chosen = ExchangeFeed(exchange=self.id, symbols=tuple(keys), keys=keys, publish=publish, **settings)
-        return Exchange("f", chosen)
+        return CcxtFeed("f", chosen)
 
     def installed(self) -> Any:
-        return patch.multiple(Exchange.__module__, make_venue=lambda *_: self, tap=self._tap)
+        return patch.multiple(CcxtFeed.__module__, make_venue=lambda *_: self, tap=self._tap)
 
     def run(self, until: float, ahead_s: int = 0, **settings: Any) -> Run:
         with self.installed():

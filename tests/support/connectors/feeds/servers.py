@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from aiohttp import WSMsgType, web
 
-from quorum.connectors.feeds.exchange import Exchange
+from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.base import market_id
 from tests.support.connectors.bound import bind
@@ -66,13 +66,13 @@ class Server:
     def expected(self) -> list[str]:
         return [self.id_of(item) for item in self.items]
 
-    def feed(self) -> Exchange:
+    def feed(self) -> CcxtFeed:
         urls = {host: f"{'ws' if host.startswith('ws') else 'http'}://127.0.0.1:{self.port}" for host in self.hosts}
         usual: Item = {"exchange": self.exchange, "poll_s": 0.05, "backfill_s": FOR_EVER_S, "urls": urls}
         chosen = usual | self.settings
         if variable := self.settings.get("api_key_env"):
             bind(variable, *self.hosts, *urls.values())
-        return Exchange("test", ExchangeFeed(**chosen))
+        return CcxtFeed("test", ExchangeFeed(**chosen))
 
     # Called by tests
 

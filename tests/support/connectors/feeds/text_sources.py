@@ -19,7 +19,7 @@ from quorum.connectors.feeds.newsapi import NewsApi
 from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.feeds.rss import Rss
 from quorum.connectors.feeds.settings import FilesFeed, NewsApiFeed, RssFeed, WebhookFeed, XFeed
-from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, Webhook, sign
+from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, WebhookServer, sign
 from quorum.connectors.feeds.x import X
 from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.streams.workers.feeds.file_feed import Files
@@ -187,7 +187,7 @@ class WebhookSource:
     def __init__(self) -> None:
         self.items = articles()
         self.expected: Sequence[str] = [address_id(item.url) for item in self.items]
-        self._webhook = Webhook("hook", WebhookFeed(keys=KEYS, port=0))
+        self._webhook = WebhookServer("hook", WebhookFeed(keys=KEYS, port=0))
         self._posted = 0
 
     def feed(self) -> Feed:

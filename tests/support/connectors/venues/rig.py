@@ -19,17 +19,17 @@ from quorum.connectors.venues.ib import IbVenue
 from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.account import Account, IbContract
+from quorum.schemas.book.account import AccountSettings, IbContract
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
 from quorum.streams.supervisor.restart_loop import Threads
 from quorum.testkit.venue.direct import DirectVenue
-from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Call, FaultError, Faults
 from quorum.testkit.venue.metatrader import MetaTrader
 from quorum.testkit.venue.pushes import Pushes, pushes_at
-from quorum.testkit.venue.server import Dialect, serve
-from quorum.testkit.venue.tws import Gateway
+from quorum.testkit.venue.server import ExchangeApi, serve
+from quorum.testkit.venue.tws import IbGateway
 from tests.support.patience import wait_for
 
 PRICE = Decimal(5000)
@@ -66,7 +66,7 @@ class Clock:
 
 @dataclass
 class Rig:
-    engine: Engine
+    engine: MatchingEngine
     faults: Faults
     venue: Venue
     dialect: Any = None
@@ -194,16 +194,16 @@ class Rig:
         return report.status, report.filled
 
 
-def engine_of(market: Market, kind: type[Engine] = Engine, **more: Any) -> Engine:
+def engine_of(market: Market, kind: type[MatchingEngine] = MatchingEngine, **more: Any) -> MatchingEngine:
     engine = kind([market], {market.quote: Decimal(1_000_000)}, Clock(), **more)
     engine.set_price(market.instrument, PRICE, PRICE + 1)
     return engine
 
 
-def account_at(exchange: str = "", **more: Any) -> Account:
+def account_at(exchange: str = "", **more: Any) -> AccountSettings:
     most = Decimal(10**9)
     limits: dict[str, Any] = {"max_order_notional": most, "max_position_notional": most, "max_daily_loss": most}
-    return Account(exchange=exchange, max_orders_per_day=1000, **limits, **more)
+    return AccountSettings(exchange=exchange, max_orders_per_day=1000, **limits, **more)
 
 
 @contextmanager
@@ -214,7 +214,7 @@ def direct_rig(market: Market, **more: Any) -> Iterator[Rig]:
 
 @contextmanager
 def ccxt_rig(
-    exchange: str, adapter: type[CcxtVenue], wire: type[Dialect], market: Market, **more: Any
+    exchange: str, adapter: type[CcxtVenue], wire: type[ExchangeApi], market: Market, **more: Any
 ) -> Iterator[Rig]:
     engine = engine_of(market, **more)
     dialect = wire(engine, Faults(engine))
@@ -231,9 +231,9 @@ def ccxt_rig(
 
 
 @contextmanager
-def ib_rig(market: Market, number: str = Gateway.key, **more: Any) -> Iterator[Rig]:
+def ib_rig(market: Market, number: str = IbGateway.key, **more: Any) -> Iterator[Rig]:
     engine = engine_of(market, **more)
-    gateway, instruments = Gateway(engine, Faults(engine)), [Instrument(id=market.instrument)]
+    gateway, instruments = IbGateway(engine, Faults(engine)), [Instrument(id=market.instrument)]
     contract = IbContract(type="future" if market.kind == "future" else "stock", symbol=market.base)
     account = account_at(kind="ib", contracts={market.instrument: contract})
     with (

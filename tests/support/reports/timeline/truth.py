@@ -6,7 +6,7 @@ import pytest
 
 from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.desk import Desk
-from quorum.agents.risk.permits import awaiting_person
+from quorum.agents.risk.approvals import awaiting_person
 from quorum.agents.state.snapshot import NEVER
 from quorum.reports.state import BookState
 from quorum.reports.timeline.run_loader import add_events
@@ -23,7 +23,7 @@ def assert_equal(state: BookState, desk: Desk) -> None:
         for each in desk.listed
         for id, order in (each.orders.working | each.orders.protective).items()
     }
-    constraints = {desk.book.name: breakers.constraints} | {each.name: each.constraints for each in desk.listed}
+    constraints = {desk.book.name: breakers.restrictions} | {each.name: each.restrictions for each in desk.listed}
     assert {(each.rule, each.key): (each.until, each.response) for each in state.breakers} == {
         (name, key): (0 if trip.until == NEVER else trip.until, trip.response)
         for key, own in constraints.items()
@@ -32,7 +32,7 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     }
     asked = {permit.id for each in desk.listed for permit in awaiting_person(each)}
     assert {each.id for each in state.confirmations} == asked
-    assert (state.halt is not None) == any(each.source == "operator" for each in breakers.constraints.values())
+    assert (state.halt is not None) == any(each.source == "operator" for each in breakers.restrictions.values())
     assert state.changed_limits == desk.changed_limits
     assert [each.signal for each in state.instruments] == [
         x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.listed

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from quorum.connectors.voters import VOTERS, Answer, Opinion
-from quorum.replay.run import Run
-from quorum.replay.settings import Settings
+from quorum.replay.run import RunningReplay
+from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
 from quorum.research.experiments.sweep import book_with
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -81,5 +81,5 @@ def planted_run(root: Path, changes: dict[str, Any], flips: list[int] = FLIPS, *
         **settings,
     }
     with patch.dict(VOTERS, voters):
-        Run(book, Settings(**settings)).run(lambda _: None)
+        RunningReplay(book, BacktestOptions(**settings)).run(lambda _: None)
     return Finished.read(root / "run")

@@ -29,7 +29,7 @@ from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.storage.log import FileLog
-from quorum.strategies.host.host import Host
+from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import Closed
 
 
@@ -59,7 +59,7 @@ class Played:
         self._book, self._planted, self._log = book, planted, FileLog(out)
         self._running, self._exchange = RunningBook(book.name), SimulatedExchange(book)
         self._pending: list[tuple[int, int, int, Event]] = []
-        self._host: Host | None = None
+        self._host: CodeHost | None = None
         self._closed: Closed = []
         self._tick_at = NEVER
         self._pushed, self._seq, self._now = count(), count(1), events[0].observed_at
@@ -106,8 +106,8 @@ class Played:
         desk = self._running.desk
         assert desk
         if self._host is None or desk is not before:
-            self._host = self._host.continued(desk) if self._host else Host(desk)
-        self._closed += [(desk.holdings[entry.key], bar) for bar in desk.closed_bars]
+            self._host = self._host.continued(desk) if self._host else CodeHost(desk)
+        self._closed += [(desk.instruments[entry.key], bar) for bar in desk.closed_bars]
         self._push(self._host.follow(entry, events))
         if isinstance(entry, ClockTicked):
             self._tick_at = NEVER

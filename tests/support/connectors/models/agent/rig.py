@@ -17,7 +17,7 @@ from quorum.archive.layout import SCHEMAS
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.agent.server import serving
-from quorum.connectors.models.agent.session import Session
+from quorum.connectors.models.agent.session import ToolSession
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Answer, computed
 from quorum.connectors.voters.protocol import abstention
@@ -102,13 +102,15 @@ class Gateway:
 
     @contextmanager
     def session(self, at: int = NOW) -> Iterator[Program]:
-        session = Session(self.voter._means, question(instrument=BTC, observed_at=at), time.monotonic() + PATIENCE_S)
+        session = ToolSession(
+            self.voter._means, question(instrument=BTC, observed_at=at), time.monotonic() + PATIENCE_S
+        )
         with serving(session) as variables:
             yield Program(session, variables)
 
 
 class Program:
-    def __init__(self, session: Session, variables: dict[str, str]) -> None:
+    def __init__(self, session: ToolSession, variables: dict[str, str]) -> None:
         self.session, self.variables = session, variables
         self.url, self.key = variables["OPENAI_BASE_URL"], variables["OPENAI_API_KEY"]
 

@@ -10,7 +10,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions, missed, votes
 from quorum.agents.goals.adoption import adopt, contradiction, is_exit, with_levels_of
 from quorum.agents.goals.levels import tightest
@@ -18,7 +18,7 @@ from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept, largest_size
 from quorum.agents.policy.rejections import MAX_LAG_NS, NOT_CURRENT
 from quorum.agents.state.consensus import is_voided
-from quorum.agents.state.goals import ReceivedTargets, Statement
+from quorum.agents.state.goals import ReceivedTargets, StatedTarget
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact
 from quorum.ledger.position import sign
@@ -71,7 +71,7 @@ def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
 def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
     """Return why this book cannot follow a target, or an empty string if it can."""
     name = target.instrument
-    if name not in desk.holdings:
+    if name not in desk.instruments:
         return f"the book does not trade {name}"
     if problem := contradiction(target.legs):
         return f"{name} has {problem}"
@@ -95,16 +95,16 @@ def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decim
     tolerance_pct = event.tolerance_pct or 0.0
 
     for target in event.targets:
-        holding = desk.holdings[target.instrument].trading
+        instrument = desk.instruments[target.instrument].trading
         received.bar_ends[target.instrument] = event.bar_end
-        usable = _unless_overtaken(desk, holding, event, target)
-        stated = Statement(usable, event.id, event.unit, scale, tolerance_pct, stated_at=desk.now)
+        usable = _unless_overtaken(desk, instrument, event, target)
+        stated = StatedTarget(usable, event.id, event.unit, scale, tolerance_pct, stated_at=desk.now)
 
         # The desk waits for its own strategy. Another program's target may arrive too late to open anything.
-        if event.saw or holding.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
-            state(desk, holding, stated, equity)
+        if event.saw or instrument.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
+            take_target(desk, instrument, stated, equity)
         else:
-            _state_late(desk, holding, stated, equity)
+            _take_late_target(desk, instrument, stated, equity)
 
 
 def forget_epoch(desk: Desk) -> None:
@@ -112,9 +112,9 @@ def forget_epoch(desk: Desk) -> None:
     desk.received.epoch = 0
 
 
-def _state_late(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
+def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
     """Follow a late target as far as it reduces the position or tightens its stop."""
-    trade = holding.trade
+    trade = instrument.trade
 
     def careful(leg: Leg) -> Leg:
         stop = leg.levels.stop if leg.levels else None
@@ -125,20 +125,20 @@ def _state_late(desk: Desk, holding: Holding, stated: Statement, equity: Decimal
     if any(leg.at for leg in legs):  # their auctions have passed
         legs = (min(legs, key=lambda leg: abs(leg.size)),)
     stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
-    desk.scheduled.pop(holding.lead.name, None)
-    _follow(desk, holding, stated, equity)
-    withdraw_entries(desk, holding)
-    desk.alert("warning", f"{holding.name}: a target is over two bars old, and can only reduce", holding.name)
+    desk.scheduled.pop(instrument.lead.name, None)
+    _follow(desk, instrument, stated, equity)
+    withdraw_entries(desk, instrument)
+    desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
 
 
-def _unless_overtaken(desk: Desk, holding: Holding, event: TargetsStated, target: Target) -> Target:
+def _unless_overtaken(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
     """Return a target without the side that has ended since what the strategy saw."""
-    ending = holding.ending
+    ending = instrument.ending
     is_unseen = ending.seq > event.saw if event.saw else ending.at > event.bar_end
     left = without_side(target, ending.side) if is_unseen else target
     if left is not target:
-        text = f"{holding.name}: a target was overtaken ({ending.why}), and does not open that position again"
-        desk.alert("info", text, holding.name)
+        text = f"{instrument.name}: a target was overtaken ({ending.why}), and does not open that position again"
+        desk.alert("info", text, instrument.name)
     return left
 
 
@@ -149,93 +149,93 @@ def without_side(target: Target, side: int) -> Target:
     return target
 
 
-def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
+def take_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
     """Apply the strategy's new target position now, or queue it for the opening or closing auction that it names."""
-    due_now = auctions.schedule(desk, holding, stated) if auctions.are_involved(desk, stated.target) else stated
+    due_now = auctions.schedule(desk, instrument, stated) if auctions.are_involved(desk, stated.target) else stated
     if due_now:
-        _follow(desk, holding, due_now, equity)
+        _follow(desk, instrument, due_now, equity)
 
 
-def follow_schedule(desk: Desk, holding: Holding) -> None:
+def follow_schedule(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
-    while due := auctions.take_due(desk, holding):
-        _follow(desk, holding.trading, due, max(desk.equity(), ZERO))
+    while due := auctions.take_due(desk, instrument):
+        _follow(desk, instrument.trading, due, max(desk.equity(), ZERO))
         if due.only_reduces:
-            withdraw_entries(desk, holding.trading)
+            withdraw_entries(desk, instrument.trading)
 
 
-def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
+def _follow(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
     """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
     # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
     legs = stated.target.legs
     if len(legs) > 1 and any(map(is_exit, legs)):
-        if holding.trade or holding.goal.now:
+        if instrument.trade or instrument.goal.market_leg:
             only_exit = replace(stated.target, legs=tuple(filter(is_exit, legs)))
-            _follow(desk, holding, replace(stated, target=only_exit), equity)
+            _follow(desk, instrument, replace(stated, target=only_exit), equity)
         stated.target = replace(stated.target, legs=tuple(leg for leg in legs if not is_exit(leg)))
 
-    size = _size_wanted(desk, holding, stated.target)
+    size = _size_wanted(desk, instrument, stated.target)
     stated.side = sign(size)
-    before = holding.signal.stated
-    holding.signal.stated = stated
+    before = instrument.signal.stated
+    instrument.signal.stated = stated
 
     # A change of side is logged, and later events name that as their cause.
-    side_before = before.side if before and not before.is_spent else 0
+    side_before = before.side if before and not before.is_locked_out else 0
     if stated.unit == "fraction" and (before is None or stated.side != side_before):
-        name = holding.lead.name
+        name = instrument.lead.name
         reason = stated.target.reason
         stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
 
-    if holding.goal.author == "strategy" and not (holding.signal.vote and overrules(desk, holding)):
-        adopt(desk, holding, stated, equity)
+    if instrument.goal.source == "strategy" and not (instrument.signal.vote and overrules(desk, instrument)):
+        adopt(desk, instrument, stated, equity)
     else:
-        desk.touch(holding)
+        desk.mark_dirty(instrument)
 
     # The stored target gets the levels that it has left out, in case it becomes the goal again later.
-    if before and before.side == stated.side and not before.is_spent:
+    if before and before.side == stated.side and not before.is_locked_out:
         stated.target = with_levels_of(before.target, stated.target)
 
 
-def _size_wanted(desk: Desk, holding: Holding, target: Target) -> float:
+def _size_wanted(desk: Desk, instrument: InstrumentState, target: Target) -> float:
     """Return the signed size of a target's first entry. A target with only scale-outs wants what is held."""
     for leg in target.legs:
         if not leg.reduces:
             return leg.size
-    side = holding.goal.side
-    return side * min(kept(holding, side).size, float(largest_size(desk.limits)))
+    side = instrument.goal.side
+    return side * min(kept(instrument, side).size, float(largest_size(desk.limits)))
 
 
-def withdraw_entries(desk: Desk, holding: Holding) -> None:
+def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Drop the unfilled entries of the strategy's last target, and keep the position that is already held."""
-    auctions.withdraw_entries(desk, holding)
-    if holding.goal.author == "strategy":
-        drop_entries(holding)
-    if stated := holding.signal.stated:
+    auctions.withdraw_entries(desk, instrument)
+    if instrument.goal.source == "strategy":
+        drop_entries(instrument)
+    if stated := instrument.signal.stated:
         stated.target = replace(stated.target, legs=())
 
 
 def dismiss_strategy(desk: Desk) -> None:
     """Drop the entries of a strategy that was replaced, and ignore its answers that are still on their way."""
     desk.received = ReceivedTargets(saw=desk.seq - 1)
-    for holding in desk.listed:
-        withdraw_entries(desk, holding)
+    for instrument in desk.listed:
+        withdraw_entries(desk, instrument)
 
         # Its stop and take-profit stay only with an open position.
-        if holding.goal.author == "strategy" and not holding.trade:
-            holding.goal.levels = None
-            holding.goal.new_levels = None
+        if instrument.goal.source == "strategy" and not instrument.trade:
+            instrument.goal.levels = None
+            instrument.goal.new_levels = None
 
 
-def return_to_strategy(desk: Desk, holding: Holding) -> None:
+def return_to_strategy(desk: Desk, instrument: InstrumentState) -> None:
     """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
-    stated = holding.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)
-    if stated.is_spent:  # its own reason is about the position that has ended
+    stated = instrument.signal.stated or StatedTarget(Target(instrument=instrument.name, legs=()), desk.cause)
+    if stated.is_locked_out:  # its own reason is about the position that has ended
         flat = replace(stated.target, legs=(Leg(size=0.0),), reason="the strategy wants flat")
         stated = replace(stated, target=flat, stated_at=desk.now)
-    if holding.goal.author == "vote":
+    if instrument.goal.source == "vote":
         reason = "; ".join(filter(None, ("the vote no longer overrides the strategy", stated.target.reason)))
         stated = replace(stated, target=replace(stated.target, reason=reason[:MAX_NOTE_CHARS]))
-    adopt(desk, holding, stated, max(desk.equity(), ZERO))
+    adopt(desk, instrument, stated, max(desk.equity(), ZERO))
 
 
 # The vote
@@ -246,70 +246,70 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
 
     As a new signal, it allows re-entry after a stop.
     """
-    holding = desk.holdings[vote.instrument].trading
-    signal, lifetime = holding.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
-    signal.vote, signal.vote_ends_at = vote, holding.lead.clock.after(desk.now, lifetime)
-    signal.is_vote_followed, signal.spent_side, holding.goal.sized_at = False, 0, 0
-    desk.touch(holding)
+    instrument = desk.instruments[vote.instrument].trading
+    signal, lifetime = instrument.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    signal.vote, signal.vote_ends_at = vote, instrument.lead.clock.after(desk.now, lifetime)
+    signal.is_vote_followed, signal.locked_side, instrument.goal.sized_at = False, 0, 0
+    desk.mark_dirty(instrument)
 
 
 def void_votes(desk: Desk, change: ModelStageChanged) -> None:
     """Discard each stored consensus that was supported by a model which has now lost its vote. Positions are kept."""
-    for holding in desk.listed:
-        if holding.signal.vote and is_voided(holding.signal.vote, change):
-            holding.signal.vote = None
-            desk.touch(holding.trading)
+    for instrument in desk.listed:
+        if instrument.signal.vote and is_voided(instrument.signal.vote, change):
+            instrument.signal.vote = None
+            desk.mark_dirty(instrument.trading)
 
 
-def overrules(desk: Desk, holding: Holding) -> bool:
+def overrules(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
     it.
     """
-    vote, settings, stated = votes.vote_on(desk, holding), desk.book.strategy, holding.signal.stated
-    if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in holding.constraints:
+    vote, settings, stated = votes.vote_on(desk, instrument), desk.book.strategy, instrument.signal.stated
+    if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in instrument.restrictions:
         return False
     if settings.rule == "none":
         return True
     if desk.book.has_portfolio or (stated and stated.unit == "weight"):
         return False
-    agrees = stated and not stated.is_spent and stated.side == SIDES[vote.action]
+    agrees = stated and not stated.is_locked_out and stated.side == SIDES[vote.action]
     return settings.mode == "override" and vote.confidence >= settings.override_confidence and not agrees
 
 
-def follow_vote(desk: Desk, holding: Holding) -> None:
+def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
-    if holding.goal.request or holding is not holding.trading:
+    if instrument.goal.request or instrument is not instrument.trading:
         return
-    vote = votes.vote_on(desk, holding)
+    vote = votes.vote_on(desk, instrument)
     has_rule = desk.book.strategy.rule != "none"
 
     # An override lasts as long as its vote. Without a rule, the position stays until the next vote.
-    if vote and overrules(desk, holding):
-        if not (holding.signal.is_vote_followed and holding.goal.author == "vote"):
-            _adopt_vote(desk, holding, vote)
+    if vote and overrules(desk, instrument):
+        if not (instrument.signal.is_vote_followed and instrument.goal.source == "vote"):
+            _adopt_vote(desk, instrument, vote)
         if has_rule:
-            desk.wake(holding.signal.vote_ends_at, holding)
-    elif holding.goal.author == "vote" and has_rule:
-        return_to_strategy(desk, holding)
+            desk.set_timer(instrument.signal.vote_ends_at, instrument)
+    elif instrument.goal.source == "vote" and has_rule:
+        return_to_strategy(desk, instrument)
 
     # A vote against a position ends its round trip. The goal stays, and enters again once a vote allows that.
-    trade = holding.trade
-    if vote and trade and not trade.ended_by and votes.closes(desk, holding, trade.side):
-        if holding.goal.side == trade.side:  # otherwise the strategy has left it first
+    trade = instrument.trade
+    if vote and trade and not trade.ended_by and votes.closes(desk, instrument, trade.side):
+        if instrument.goal.side == trade.side:  # otherwise the strategy has left it first
             trade.left_for = votes.reason_of(vote)
         trade.ended_by = "target"
         trade.rolled = None
-        holding.trade = trade if holding.position.quantity else None
+        instrument.trade = trade if instrument.position.quantity else None
 
 
-def _adopt_vote(desk: Desk, holding: Holding, vote: ConsensusReached) -> None:
+def _adopt_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached) -> None:
     """Make a full position on the vote's side the goal. SELL means flat where the instrument cannot be shorted."""
     side = SIDES[vote.action]
-    size = 0.0 if side < 0 and not holding.is_shortable else float(side)
-    target = Target(instrument=holding.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
-    stated = Statement(target, vote.id, stated_at=vote.observed_at)
-    adopt(desk, holding, stated, max(desk.equity(), ZERO), "vote")
-    holding.signal.is_vote_followed = True
+    size = 0.0 if side < 0 and not instrument.is_shortable else float(side)
+    target = Target(instrument=instrument.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
+    stated = StatedTarget(target, vote.id, stated_at=vote.observed_at)
+    adopt(desk, instrument, stated, max(desk.equity(), ZERO), "vote")
+    instrument.signal.is_vote_followed = True
 
 
 # A vote on all weights
@@ -334,20 +334,25 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
     equity = max(desk.equity(), ZERO)
     desk.received.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
 
-    for name, holding in sorted(desk.holdings.items()):
+    for name, instrument in sorted(desk.instruments.items()):
         weight = weights.get(name, 0.0)
-        is_pending = name in desk.scheduled or (holding.wait and not holding.wait.for_exits_since)
+        is_pending = name in desk.scheduled or (instrument.held_back and not instrument.held_back.for_exits_since)
         if weight * scale != expected.get(name, 0.0) or is_pending:
             reason = _reason_for_weight(vote, name, weight, scale)
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)
-            state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id, stated_at=desk.now), equity)
+            take_target(
+                desk,
+                instrument,
+                StatedTarget(target, vote.id, "weight", scale, vote=vote.id, stated_at=desk.now),
+                equity,
+            )
             continue
 
         # The goal stays. It learns the weight that its position has now, in case its rest has to be sized again.
-        leg = holding.goal.now
-        if weight and leg and leg.is_firm and not holding.goal.request:
+        leg = instrument.goal.market_leg
+        if weight and leg and leg.is_approved and not instrument.goal.request:
             leg.size = abs(weight * scale)
-            if stated := holding.signal.stated:
+            if stated := instrument.signal.stated:
                 stated.target = replace(stated.target, legs=(Leg(size=weight),))
                 stated.scale = scale
 
@@ -363,7 +368,7 @@ def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: 
 def expire_weights(desk: Desk) -> None:
     """Drop the unfilled entries of a rebalance, because the models' vote on those weights has expired."""
     desk.received.votes_end_at = NEVER
-    for holding in desk.listed:
-        missed.report_unreached(desk, holding, "the vote has expired first")
-        withdraw_entries(desk, holding)
-    desk.touch_all()
+    for instrument in desk.listed:
+        missed.report_unreached(desk, instrument, "the vote has expired first")
+        withdraw_entries(desk, instrument)
+    desk.mark_all_dirty()

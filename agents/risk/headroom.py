@@ -8,7 +8,7 @@ from math import nextafter
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of, limits_of
 from quorum.ledger.money import ONE, ZERO, exact
 from quorum.schemas.events.decisions import Clamp
@@ -31,7 +31,7 @@ class Bound(Struct, frozen=True, gc=False):
     """How much of the limit each unit of the entry's notional uses."""
 
 
-class Cut(Struct, gc=False):
+class ApprovedSize(Struct, gc=False):
     """The size of an entry after the risk limits have reduced it. Amounts are in the book's currency."""
 
     quantity: Decimal
@@ -47,7 +47,7 @@ class Cut(Struct, gc=False):
     """False if the rest is entered once this has filled."""
 
 
-class Room:
+class Headroom:
     """The unused capacity under each risk limit, tracked while simultaneous entries are approved."""
 
     def __init__(self, desk: Desk, equity: Decimal) -> None:
@@ -57,11 +57,11 @@ class Room:
         self._stale = dict.fromkeys(desk.active)
         """Instruments whose part of the sums has yet to be worked out."""
         self.stretch: dict[Limit, Decimal] = {}
-        """The result of `_stretches` for the entries that `shares` has last divided the room among."""
+        """The result of `_stretches` for the entries that `shares` has last divided the headroom among."""
 
-    def changed(self, holding: Holding) -> None:
+    def changed(self, instrument: InstrumentState) -> None:
         """Mark an instrument's usage of the limits as out of date, because it has a new order."""
-        self._stale[holding.name] = None
+        self._stale[instrument.name] = None
 
     def others(self, limit: Limit, name: str = "") -> Decimal:
         """Return how much of a risk limit all instruments except `name` use; 0 if the limit is per instrument."""
@@ -71,7 +71,7 @@ class Room:
         # The sums are updated only when they are needed. That of `name` itself is not, so it may stay out of date.
         for stale in [each for each in self._stale if each != name]:
             del self._stale[stale]
-            exposure = exposure_of(self.desk, self.desk.holdings[stale])
+            exposure = exposure_of(self.desk, self.desk.instruments[stale])
             for shared, used in self._used.items():
                 before = used.get(stale, ZERO)
                 used[stale] = shared.uses(exposure)
@@ -83,7 +83,7 @@ class Room:
         for limit in self.limits:
             rate = limit.rate(exposure, side)
             if rate > ZERO:
-                used = self.others(limit, exposure.holding.name) + limit.keeps(exposure, side)
+                used = self.others(limit, exposure.instrument.name) + limit.keeps(exposure, side)
                 yield Bound(limit, (limit.most(self.equity) - used) / rate, used, rate)
 
     def shares(self, asks: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Asks]:
@@ -136,9 +136,9 @@ class Room:
     ) -> tuple[Decimal, Decimal, Asks]:
         """Return by how much the entries exceed a limit, how much of it the unsettled ones need, and each one's need.
 
-        The excess is negative if they fit. A reversal first takes over the room of its old side.
+        The excess is negative if they fit. A reversal first takes over the headroom of its old side.
         """
-        room = limit.most(self.equity) - self.others(limit)
+        headroom = limit.most(self.equity) - self.others(limit)
         needs: Asks = {}  # in notional
         largest: dict[
             str, tuple[Decimal, bool]
@@ -157,7 +157,7 @@ class Room:
 
         total = sum((need for need, _ in largest.values()), ZERO)
         unsettled = sum((need for need, is_unsettled in largest.values() if is_unsettled), ZERO)
-        return total - room, unsettled, needs
+        return total - headroom, unsettled, needs
 
     def oldest_reduction(self, limit: Limit) -> list[tuple[int, str]]:
         """Return the times and instruments of the two oldest pending exits or cancels that will free this limit.
@@ -167,7 +167,7 @@ class Room:
         placed_at: dict[str, int] = {}
         users = (name for name, used in self._used[limit].items() if used > ZERO)
         for name in users:
-            for order in self.desk.holdings[name].orders.working.values():
+            for order in self.desk.instruments[name].orders.working.values():
                 is_canceled_entry = order.terms.role == "entry" and order.is_canceling
                 is_market_exit = order.terms.role != "entry" and not (order.terms.limit or order.is_canceling)
                 if is_canceled_entry or is_market_exit:
@@ -180,7 +180,7 @@ def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, s
 
     The second value is the name of the binding limit, or an empty string if the weights fit as they are.
     """
-    exposures = {name: exposure_of(desk, desk.holdings[name]) for name in weights}
+    exposures = {name: exposure_of(desk, desk.instruments[name]) for name in weights}
     scale = ONE
     binding = ""
     for limit in limits_of(desk):

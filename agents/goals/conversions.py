@@ -8,40 +8,42 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals.adoption import size_trims
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.goals.adoption import size_scale_outs
 from quorum.agents.goals.sizer import kept, whole_lots
-from quorum.agents.state.goals import Goal, Managed, Rolled, SizedLeg, Trade, Trigger
+from quorum.agents.state.goals import ExitState, Goal, PriceLevel, Rolled, SizedLeg, Trade
 from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
 from quorum.ledger.money import exact, level_on_tick, plain, to_tick
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.targets import Levels, Target
 
-Restate = Callable[[Decimal], Decimal]
+Conversion = Callable[[Decimal], Decimal]
 
 
-def split_trigger(trigger: Trigger | None, split: CorporateActionApplied) -> Trigger | None:
+def split_level(trigger: PriceLevel | None, split: CorporateActionApplied) -> PriceLevel | None:
     """Return a stop or a take-profit with its price or distance adjusted for a split."""
-    return trigger and Trigger(new_level(trigger.price, split), new_level(trigger.distance, split), trigger.percent)
+    return trigger and PriceLevel(new_level(trigger.price, split), new_level(trigger.distance, split), trigger.percent)
 
 
-def split_goal(desk: Desk, holding: Holding, split: CorporateActionApplied) -> None:
+def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionApplied) -> None:
     """Adjust the prices and quantities of an instrument's wanted position for a split."""
-    _restate(
+    _convert(
         desk,
-        holding,
+        instrument,
         lambda price: plain(to_tick(per_new_share(price, split), split.tick_size)),
         lambda quantity: new_lots(quantity, split, opens=True),
     )
-    if holding.signal.vote and holding is holding.lead:  # each listing has its own split, but they share the vote
-        holding.signal.vote = with_levels(holding.signal.vote, split.factor)
-    if holding.trade and holding.trade.managed:
-        holding.trade.managed.atr = per_new_share(holding.trade.managed.atr, split)
-    for leg in holding.goal.adds:
-        leg.stop, leg.take_profit = split_trigger(leg.stop, split), split_trigger(leg.take_profit, split)
+    if (
+        instrument.signal.vote and instrument is instrument.lead
+    ):  # each listing has its own split, but they share the vote
+        instrument.signal.vote = with_levels(instrument.signal.vote, split.factor)
+    if instrument.trade and instrument.trade.exit_state:
+        instrument.trade.exit_state.atr = per_new_share(instrument.trade.exit_state.atr, split)
+    for leg in instrument.goal.resting_entries:
+        leg.stop, leg.take_profit = split_level(leg.stop, split), split_level(leg.take_profit, split)
 
 
-def move_to_listing(old: Holding, new: Holding) -> None:
+def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     """Move a wanted position to another venue's listing of the same asset, when orders are routed there."""
     new.goal, new.ending, old.goal = old.goal, old.ending, Goal()
     old.lead.routed_to, new.goal.sized_at = old.listings.index(new), 0
@@ -59,7 +61,7 @@ def find_trading_listings(desk: Desk) -> None:
 
 
 @contextmanager
-def tried_at(listing: Holding, goal: Goal) -> Iterator[None]:
+def tried_at(listing: InstrumentState, goal: Goal) -> Iterator[None]:
     """Give a listing another goal for the duration of a dry run."""
     own = listing.goal
     listing.goal = goal
@@ -67,42 +69,42 @@ def tried_at(listing: Holding, goal: Goal) -> Iterator[None]:
     listing.goal = own
 
 
-def round_legs(desk: Desk, holding: Holding) -> None:
+def round_legs(desk: Desk, instrument: InstrumentState) -> None:
     """Round the limits and triggers of wanted orders to a new tick size, always away from the market."""
-    goal, tick = holding.goal, holding.instrument.at(desk.now).tick_size
-    for leg in (*goal.adds, *goal.reached):
+    goal, tick = instrument.goal, instrument.spec.at(desk.now).tick_size
+    for leg in (*goal.resting_entries, *goal.filled_entries):
         leg.limit, leg.trigger = level_on_tick(leg.limit, tick, -leg.side), level_on_tick(leg.trigger, tick, leg.side)
-    for leg in goal.trims:
+    for leg in goal.scale_outs:
         leg.limit = level_on_tick(leg.limit, tick, leg.side)
 
 
-def begin_roll(holding: Holding) -> None:
+def begin_roll(instrument: InstrumentState) -> None:
     """Record a futures position's quantity and entry price before it is closed, so that it can be reopened in the next
     contract.
     """
-    trade = holding.trade
+    trade = instrument.trade
     if trade and not (trade.rolled or trade.ended_by):
-        trade.rolled = Rolled(holding.held(trade.side), holding.entry_price())
+        trade.rolled = Rolled(instrument.held(trade.side), instrument.entry_price())
 
 
-def spread_of(old: Holding, new: Holding) -> float:
+def spread_of(old: InstrumentState, new: InstrumentState) -> float:
     """Return the next futures contract's price minus the expiring one's, from simultaneous prices if there are any."""
     if old.market.spread is not None:
         return old.market.spread
     return new.market.price - old.market.price if old.market.price and new.market.price else 0.0
 
 
-def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
+def finish_roll(desk: Desk, old: InstrumentState, new: InstrumentState) -> None:
     """Transfer the wanted position and the round trip from a closed, expiring future to the next contract."""
     if old.goal.request:  # a manual position ends with its contract
-        old.goal = Goal(cause=old.goal.cause, author="operator")
+        old.goal = Goal(cause=old.goal.cause, source="operator")
 
     # The next contract enters what was kept in the old one, as a quantity that is already approved.
     goal = old.goal
     size, quantity = kept(old, goal.side)
-    quantity = min(quantity, goal.most)
-    if quantity and not (goal.now and goal.now.quantity >= quantity):
-        goal.now = SizedLeg(goal.side, size, quantity=quantity, is_firm=True)
+    quantity = min(quantity, goal.max_quantity)
+    if quantity and not (goal.market_leg and goal.market_leg.quantity >= quantity):
+        goal.market_leg = SizedLeg(goal.side, size, quantity=quantity, is_approved=True)
 
     new.goal = goal
     new.trade = old.trade if quantity else None
@@ -115,17 +117,17 @@ def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
     old.signal.stated = None
 
     # Prices move by the difference between the contracts, and quantities by the ratio of their multipliers.
-    tick = new.instrument.at(desk.now).tick_size
+    tick = new.spec.at(desk.now).tick_size
     spread = exact(float(f"{spread_of(old, new):.10g}"))
-    ratio = old.instrument.multiplier / new.instrument.multiplier
-    _restate(
+    ratio = old.spec.multiplier / new.spec.multiplier
+    _convert(
         desk, new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio)
     )
-    for leg in goal.adds:
-        leg.is_firm = False
+    for leg in goal.resting_entries:
+        leg.is_approved = False
 
 
-def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) -> None:
+def _convert(desk: Desk, instrument: InstrumentState, price: Conversion, quantity: Conversion) -> None:
     """Convert every price and every quantity in an instrument's targets, goal and round trip with these functions."""
 
     def moved(old: float | None) -> float | None:
@@ -139,24 +141,24 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
         full = old.full_quantity and float(quantity(exact(old.full_quantity)))
         return replace(old, legs=tuple(legs), full_quantity=full or old.full_quantity)
 
-    goal, trade = holding.goal, holding.trade
+    goal, trade = instrument.goal, instrument.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
-    if holding is holding.lead:  # the listings of a symbol share its targets
-        for stated in filter(None, (holding.signal.stated, *desk.scheduled.get(holding.name, ()))):
+    if instrument is instrument.lead:  # the listings of a symbol share its targets
+        for stated in filter(None, (instrument.signal.stated, *desk.scheduled.get(instrument.name, ()))):
             stated.target = target(stated.target)
-    goal.most, goal.sized_at = quantity(goal.most), 0
+    goal.max_quantity, goal.sized_at = quantity(goal.max_quantity), 0
     goal.levels, goal.new_levels = levels(goal.levels), levels(goal.new_levels)
-    for leg in filter(None, (goal.now, *goal.adds, *goal.reached, *goal.trims)):
+    for leg in filter(None, (goal.market_leg, *goal.resting_entries, *goal.filled_entries, *goal.scale_outs)):
         leg.quantity, leg.price, leg.levels = quantity(leg.quantity), price(leg.price), levels(leg.levels)
         leg.at_most = leg.at_most and quantity(leg.at_most)
-        leg.is_firm &= bool(leg.quantity)  # less than a lot is left, which risk must say
+        leg.is_approved &= bool(leg.quantity)  # less than a lot is left, which risk must say
         leg.limit, leg.trigger = leg.limit and price(leg.limit), leg.trigger and price(leg.trigger)
     if trade:
-        _restate_trade(trade, price, quantity)
-    size_trims(holding)
+        _convert_trade(trade, price, quantity)
+    size_scale_outs(instrument)
 
 
-def _restate_trade(trade: Trade, price: Restate, quantity: Restate) -> None:
+def _convert_trade(trade: Trade, price: Conversion, quantity: Conversion) -> None:
     trade.stop = trade.stop and price(trade.stop)
     trade.stated_stop = trade.stated_stop and price(trade.stated_stop)
     trade.widest_stop = trade.widest_stop and price(trade.widest_stop)
@@ -165,11 +167,11 @@ def _restate_trade(trade: Trade, price: Restate, quantity: Restate) -> None:
     trade.best_price = trade.best_price and float(price(exact(trade.best_price)))
     if trade.rolled:
         trade.rolled = Rolled(quantity(trade.rolled.quantity), price(trade.rolled.entry_price))
-    if trade.managed:  # its prices are negated for a short
-        _restate_managed(trade.managed, lambda signed: trade.side * price(trade.side * signed))
+    if trade.exit_state:  # its prices are negated for a short
+        _convert_exit_state(trade.exit_state, lambda signed: trade.side * price(trade.side * signed))
 
 
-def _restate_managed(managed: Managed, price: Restate) -> None:
-    managed.first_price = price(managed.first_price)
-    for memory in managed.memories.values():
+def _convert_exit_state(exit_state: ExitState, price: Conversion) -> None:
+    exit_state.first_price = price(exit_state.first_price)
+    for memory in exit_state.memories.values():
         memory.prices = {name: price(each) if each.is_finite() else each for name, each in memory.prices.items()}

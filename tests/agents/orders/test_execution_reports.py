@@ -42,7 +42,7 @@ def test_the_rest_of_an_entry_is_retried_unless_the_cash_has_run_out(reason: str
     entry = enter(scene, stop=None, take_profit=None)["entry"]
     answers = scene.send(filled(entry, 100, "4"), replace(canceled(entry), reason=reason))
     assert [order.quantity for order in all_of(OrderRequested, answers)] == retried
-    assert bool(scene.desk.holdings[BTC].orders.backoffs) == bool(retried)
+    assert bool(scene.desk.instruments[BTC].orders.backoffs) == bool(retried)
 
 
 def two_lots(scene: Scene, side: int) -> list[OrderRequested]:
@@ -98,6 +98,6 @@ def test_a_split_rounds_an_entry_down_and_its_stop_up() -> None:
     scene = order_scene()
     orders = enter(scene)
     scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=1 / 3), bar(2, 300.0))
-    known = scene.desk.holdings[BTC].orders
+    known = scene.desk.instruments[BTC].orders
     assert known.working[orders["entry"].id].open == Decimal("3.333")
     assert known.protective[orders["stop"].id].open == Decimal("3.334")
